@@ -30,6 +30,7 @@ const PACKAGES: &[Package] = &[
     ("/usr/sbin/nginx", "nginx-light", "is the reverse proxy of the dashboard guide"),
     ("npm", "npm", "installs client libraries"),
     ("nc", "netcat-openbsd", "is a client of the text protocol"),
+    ("openssl", "openssl", "creates certificates, and is a TLS client"),
     (PERL_CLIENT, "libanyevent-rabbitmq-perl", "is an AMQP client for Perl"),
     ("perlcritic", "libperl-critic-perl", "lints the Perl client"),
     ("pip3", "python3-pip", "installs client libraries and the OpenTelemetry schema"),

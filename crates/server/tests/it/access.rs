@@ -157,6 +157,7 @@ fn status(ground: &Ground, arguments: &[&str], address: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn the_same_people_use_http() {
     let ground = Ground::new();
     let server = ground.launch().http().start().expect("the broker starts");

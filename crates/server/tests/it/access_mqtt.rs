@@ -298,6 +298,7 @@ fn another_user_cannot_disconnect_a_client_by_using_its_id() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn metrics_show_only_the_namespaces_that_the_user_may_inspect() {
     let ground = Ground::new(
         "[[users]]\nname = 'root'\npassword_hash = 'HASH'\nroles = ['root', 'shop']

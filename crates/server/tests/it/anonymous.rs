@@ -39,6 +39,7 @@ fn admitted(site: &Site) -> [bool; 4] {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn it_applies_to_one_listener_and_its_networks_and_never_after_a_wrong_password() {
     let site = Site::start("");
     assert_eq!(admitted(&site), [false; 4]);

@@ -31,6 +31,7 @@ fn curl_connects(broker: &Broker, ca: &Path, flags: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn version_1_certificates_and_rsa_pss_keys_are_served() {
     for name in ["tls-version-1.pem", "tls-rsa-pss.pem", "tls-rsa-pss-sha384.pem"] {
         let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
@@ -48,6 +49,7 @@ fn version_1_certificates_and_rsa_pss_keys_are_served() {
 
 /// Kubernetes mounts `tls.pem -> ..data/tls.pem`, and replaces the link `..data`.
 #[test]
+#[ignore = "needs curl"]
 fn a_swapped_link_is_noticed_and_a_bad_file_is_not_used() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
@@ -72,6 +74,7 @@ fn a_swapped_link_is_noticed_and_a_bad_file_is_not_used() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn a_changed_client_ca_file_is_noticed() {
     let directory = tempfile::tempdir().unwrap();
     let [own, clients, client] = ["own.pem", "clients.pem", "client.pem"].map(|name| {
@@ -162,6 +165,7 @@ fn the_cli_explains_why_a_handshake_failed() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn the_expiry_of_the_certificate_is_a_metric() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("tls.pem");

@@ -97,6 +97,7 @@ fn publish(broker: &Broker, payloads: impl Iterator<Item = String>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs curl"]
 async fn who_does_not_read_costs_no_memory_and_disturbs_nobody() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "/v1/topics/news"]).is(204);

@@ -24,6 +24,7 @@ fn wait(broker: &Broker, path: &str, is_so: impl Fn(&Value) -> bool) -> Value {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn the_page_comes_packed_and_loads_nothing_from_elsewhere() {
     let broker = Broker::start();
     let page = broker.curl(&["--include", "--compressed", "/"]);
@@ -49,6 +50,7 @@ fn the_page_comes_packed_and_loads_nothing_from_elsewhere() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn its_data_needs_a_login_and_no_box_of_the_browser_opens() {
     let mut command = Command::new(binary::path().unwrap());
     command.args(["user", "token"]);
@@ -82,6 +84,7 @@ fn its_data_needs_a_login_and_no_box_of_the_browser_opens() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn at_night_it_says_what_is_stuck_and_what_died_of_timeout() {
     let mut broker = Broker::start();
     let post = |broker: &Broker, path: &str, body: &Value| {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 const JSON: &str = "Content-Type: application/json";
 
 #[test]
+#[ignore = "needs curl"]
 fn the_commands_of_blockqueue() {
     let broker = Broker::start();
     let success = json!({"message": "success"});
@@ -64,6 +65,7 @@ fn the_commands_of_blockqueue() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn the_routes_of_pub_sub() {
     let broker = Broker::start();
     let post = |broker: &Broker, path: &str, data: &Value| {
@@ -93,6 +95,7 @@ fn the_routes_of_pub_sub() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn a_message_from_hand_to_hand() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "-d", "{}", "/v1/queues/a%2Fb"]).is(204);
@@ -125,6 +128,7 @@ fn a_message_from_hand_to_hand() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn what_fails_too_often_becomes_a_dead_letter() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "-d", r#"{"max_attempts": 2}"#, "/v1/queues/q"]).is(204);
@@ -142,6 +146,7 @@ fn what_fails_too_often_becomes_a_dead_letter() {
 
 /// A queue that goes with its last consumer does not go with a claim.
 #[test]
+#[ignore = "needs curl"]
 fn who_claims_is_no_consumer_that_leaves() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "-d", r#"{"auto_delete": true}"#, "/v1/queues/q"]).is(204);
@@ -155,6 +160,7 @@ fn who_claims_is_no_consumer_that_leaves() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn many_at_a_time() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "-d", "{}", "/v1/queues/q"]).is(204);
@@ -179,6 +185,7 @@ fn many_at_a_time() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn a_claim_waits_for_a_message_and_goes_back_if_nobody_hears_the_answer() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "-d", "{}", "/v1/queues/q"]).is(204);
@@ -212,6 +219,7 @@ fn a_claim_waits_for_a_message_and_goes_back_if_nobody_hears_the_answer() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn the_end_of_the_broker_answers_those_who_wait() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "-d", "{}", "/v1/queues/q"]).is(204);
@@ -266,6 +274,7 @@ impl Listening {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn events_go_on_behind_the_last_one_that_was_heard() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "/v1/topics/news"]).is(204);
@@ -285,6 +294,7 @@ fn events_go_on_behind_the_last_one_that_was_heard() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn an_event_stream_delivers_all_messages_of_an_ordering_key() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "/v1/topics/news"]).is(204);
@@ -303,6 +313,7 @@ fn an_event_stream_delivers_all_messages_of_an_ordering_key() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn a_live_stream_has_what_comes_from_now_on() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "/v1/topics/news"]).is(204);
@@ -316,6 +327,7 @@ fn a_live_stream_has_what_comes_from_now_on() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn pages_of_other_sites_are_refused() {
     let broker = Broker::start();
     let foreign = broker.curl(&["-H", "Host: evil.example", "/v1/queues"]).is(421);
@@ -327,6 +339,7 @@ fn pages_of_other_sites_are_refused() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn ordinary_variants_work() {
     let broker = Broker::start();
     let put = |arguments: &[&str]| {
@@ -391,6 +404,7 @@ fn a_port_that_was_asked_for_has_to_be_free() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn health_and_metrics() {
     let broker = Broker::start();
     for path in ["/livez", "/readyz"] {
@@ -408,6 +422,7 @@ fn health_and_metrics() {
 /// What probes, autoscalers and libraries of `RabbitMQ` ask for, with the login that they always
 /// send.
 #[test]
+#[ignore = "needs curl"]
 fn tools_of_rabbitmq_find_what_they_ask_for() {
     let (broker, amqp) = Broker::with_amqp();
     broker.curl(&["-X", "PUT", "-d", r#"{"max_length": 5}"#, "/v1/queues/a%2Fb"]).is(204);
@@ -428,6 +443,7 @@ fn tools_of_rabbitmq_find_what_they_ask_for() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn parsing_stops_at_the_first_message_past_the_limit() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "-d", "{}", "/v1/queues/q"]).is(204);

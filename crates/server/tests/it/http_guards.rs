@@ -44,6 +44,7 @@ fn ready(broker: &Broker) -> u64 {
 
 /// The HTTP timeouts are fixed at 30 s, so only a soak run waits for them.
 #[test]
+#[ignore = "needs curl"]
 fn slow_heads_and_slow_bodies_are_given_up() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "-d", "{}", "/v1/queues/q"]).is(204);
@@ -74,6 +75,7 @@ fn slow_heads_and_slow_bodies_are_given_up() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn bodies_that_lie_about_their_length_publish_nothing() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "-d", "{}", "/v1/queues/q"]).is(204);
@@ -94,6 +96,7 @@ fn bodies_that_lie_about_their_length_publish_nothing() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn too_many_requests_a_second_are_refused() {
     let broker = Broker::with(&["--http-requests-per-second", "5"]);
     // One command of curl sends all of them over one connection.
@@ -104,6 +107,7 @@ fn too_many_requests_a_second_are_refused() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn too_much_is_refused_before_it_is_read() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "-d", "{}", "/v1/queues/q"]).is(204);

@@ -214,6 +214,7 @@ fn a_tls_listener_beside_a_plaintext_one_keeps_both_addresses() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn the_tls_address_rejects_plaintext() {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tls-version-1.pem");
     // No other test uses this loopback address, so the port stays free.

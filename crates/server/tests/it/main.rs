@@ -1,7 +1,8 @@
 //! End-to-end tests of the `courant` binary, with `courant-e2e` as their harness.
 //!
 //! They start the binary that Cargo just built, unless `COURANT_BIN` names another one. They need
-//! only curl, OpenSSL 3 and a shell. Tests that need other tools are in `tests/external/`.
+//! only a shell, except those that are ignored because they need curl or OpenSSL 3. Tests that need
+//! other tools are in `tests/external/`. `cargo xtask external tests` runs both groups.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests panic and print their seed")]
 

@@ -12,6 +12,7 @@ fn names(text: &str) -> BTreeSet<&str> {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn alerts_and_dashboard_name_metrics_that_there_are() {
     let broker = Broker::start();
     broker.curl(&["-X", "PUT", "-d", "{}", "/v1/queues/orders"]).is(204);

@@ -135,6 +135,7 @@ fn is_signed(site: &Site, request: &Received, secret: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn secrets_are_shown_once_and_survive_a_crash_a_snapshot_and_a_backup() {
     let (mut site, endpoint) = start("");
     let url = endpoint.url();

@@ -12,6 +12,7 @@ fn page(path: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn the_curl_examples_of_the_http_reference_succeed() {
     let broker = courant_e2e::curl::Broker::start();
     let mut response = String::new();

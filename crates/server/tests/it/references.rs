@@ -28,6 +28,7 @@ const TIME_UNITS: &Units = &[
 const SIZE_UNITS: &Units = &[("PiB", 1 << 50), ("GiB", 1 << 30), ("MiB", 1 << 20), ("byte", 1)];
 
 #[test]
+#[ignore = "needs curl"]
 fn the_metrics_page_matches_the_broker() {
     // The certificate's expiry is the only metric that a new broker may not describe.
     let directory = tempfile::tempdir().unwrap();

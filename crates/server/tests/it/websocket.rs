@@ -49,6 +49,7 @@ fn declare(broker: &Broker, path: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs curl"]
 async fn many_subscriptions_on_one_socket() {
     let broker = Broker::start();
     declare(&broker, "/v1/queues/jobs");
@@ -104,6 +105,7 @@ async fn many_subscriptions_on_one_socket() {
 }
 
 #[tokio::test]
+#[ignore = "needs curl"]
 async fn what_is_not_settled_goes_back_when_the_socket_closes() {
     let broker = Broker::start();
     declare(&broker, "/v1/queues/jobs");
@@ -118,6 +120,7 @@ async fn what_is_not_settled_goes_back_when_the_socket_closes() {
 }
 
 #[tokio::test]
+#[ignore = "needs curl"]
 async fn payloads_that_are_not_text_are_base64() {
     let broker = Broker::start();
     declare(&broker, "/v1/queues/q");
@@ -129,6 +132,7 @@ async fn payloads_that_are_not_text_are_base64() {
 }
 
 #[tokio::test]
+#[ignore = "needs curl"]
 async fn the_socket_of_pub_sub() {
     let broker = Broker::start();
     for (path, data) in [

@@ -9,6 +9,10 @@ use crate::process::{self, Outcome};
 use crate::steps::Step;
 use crate::{campaigns, clients, counts, dashboard, openapi, packages, proto, sdk, sql, tools};
 
+/// The command for the end-to-end tests that need curl or OpenSSL.
+const IGNORED_TESTS: [&str; 7] =
+    ["test", "--locked", "--workspace", "--test", "it", "--", "--ignored"];
+
 pub(crate) const STEPS: &[Step] = &[
     Step {
         name: "packages",
@@ -23,9 +27,12 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step {
         name: "tests",
-        about: "the tests in tests/external",
-        // Many of them start database servers or a browser.
-        run: |root| tests(root, process::cargo(root).env("RUST_TEST_THREADS", "3")),
+        about: "the tests in tests/external, and those that `cargo test` ignores",
+        run: |root| {
+            // Many of them start database servers or a browser.
+            let outcome = tests(root, process::cargo(root).env("RUST_TEST_THREADS", "3"));
+            process::run(process::cargo(root).args(IGNORED_TESTS)).and(outcome)
+        },
     },
     Step { name: "openapi", about: "the HTTP API against its specification", run: openapi::check },
     Step { name: "clients", about: "third-party AMQP and MQTT clients", run: clients::check },

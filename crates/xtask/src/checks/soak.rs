@@ -218,7 +218,8 @@ fn named_tests(root: &Path, names: &[&str]) -> Result<Outcome> {
 
 fn other_tests(root: &Path) -> Result<Outcome> {
     let skipped = RESUMING.iter().chain(TOPOLOGIES).flat_map(|name| ["--skip", name]);
-    process::run(cargo_at_full_size(root)?.args(TEST).arg("--").args(skipped)).map(passed)
+    let mut cargo = cargo_at_full_size(root)?;
+    process::run(cargo.args(TEST).args(["--", "--include-ignored"]).args(skipped)).map(passed)
 }
 
 fn campaign(line: &str) -> Result<Outcome> {

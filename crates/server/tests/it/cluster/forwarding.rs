@@ -89,6 +89,7 @@ fn await_session(cluster: &Cluster, node: usize, fields: &[(&str, &str)]) {
 }
 
 #[test]
+#[ignore = "needs curl and openssl"]
 fn the_leader_sees_the_address_and_certificate_of_a_forwarded_client() {
     let files = tempfile::tempdir().unwrap();
     std::fs::write(files.path().join("server.pem"), certificate("localhost")).unwrap();

@@ -35,6 +35,7 @@ fn readme() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn quickstart() {
     Page::read("docs/getting-started/quickstart.md").run();
 }
@@ -80,6 +81,7 @@ fn the_program_of_the_embedding_guide_matches_the_example() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn replacing_small_brokers() {
     Page::read("docs/guides/replacing-small-brokers.md")
         .replace("--addr localhost:24353", "")
@@ -144,6 +146,7 @@ fn replay() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn retries() {
     let reject_a_job = [
         "courant pub queue:jobs report",
@@ -166,6 +169,7 @@ fn sql_storage() {
 }
 
 #[test]
+#[ignore = "needs curl and openssl"]
 fn tls() {
     Page::read("docs/guides/tls.md")
         .skip(
@@ -224,6 +228,7 @@ fn data_recovery() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn production() {
     Page::read("docs/operations/production.md")
         .skip("chown root:courant cert.pem key.pem *.hash")

@@ -62,9 +62,10 @@ impl Sandbox {
         let path = std::env::var_os("PATH").unwrap();
         for program in PROGRAMS {
             let mut candidates = std::env::split_paths(&path).map(|it| it.join(program));
-            let found = candidates.find(|it| it.is_file());
-            let found = found.unwrap_or_else(|| panic!("this test needs {program}: install it"));
-            symlink(found, bin.join(program)).unwrap();
+            // Only the pages that run a missing program fail.
+            if let Some(found) = candidates.find(|it| it.is_file()) {
+                symlink(found, bin.join(program)).unwrap();
+            }
         }
         let endpoint = Endpoint::start(|_| Response::status(204));
         Self { broker: None, shell_state: Vec::new(), root, endpoint }

@@ -142,6 +142,7 @@ fn config_check_rejects_files_and_settings_that_cannot_work() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn the_dashboard_may_reach_endpoints_on_other_hosts() {
     let provider = Provider::start();
     provider.announce(json!({"token_endpoint": "https://token.example/token",

@@ -278,6 +278,7 @@ fn warning(site: &Site, method: &str, path: &str, body: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn posted_definitions_name_the_access_that_they_replace() {
     let site = site("");
     let post =
@@ -292,6 +293,7 @@ fn posted_definitions_name_the_access_that_they_replace() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn removing_an_owner_over_http_lists_its_work() {
     let endpoint = Endpoint::start(|_| Response::status(204));
     let site = site("push.allow = ['127.0.0.1']\nmqtt.anonymous_user = 'ann'");
@@ -373,6 +375,7 @@ fn a_file_demotes_a_user_that_a_command_has_promoted() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn posted_definitions_record_no_revocation() {
     let site = site("");
     write(&site, "users", r#"{"name":"ann","roles":["monitor"]}"#);

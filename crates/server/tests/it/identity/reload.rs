@@ -103,6 +103,7 @@ fn anonymous_clients_stay_while_their_address_is_admitted() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_first_client_ca_enables_logins_with_certificates() {
     let files = tempfile::tempdir().unwrap();
     let [own, root] = ["own", "root"].map(|name| {
