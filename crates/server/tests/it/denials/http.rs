@@ -79,7 +79,7 @@ const ROWS: &[(Rule, &str)] = &[
     (Reaches("inspect"), r#"POST /v1/route {"to":"exchange:secret-x"}"#),
     (Reaches("consume"), r#"POST /v1/bind {"from":"exchange:secret-x","to":"queue:own"}"#),
     (Reaches("publish"), r#"PUT /v1/queues/own-a {"dead_letter":"queue:secret"}"#),
-    (Reaches("publish"), r#"POST /v1/queues {"exclusive":false,"dead_letter":"queue:secret"}"#),
+    (Reaches("configure"), r#"POST /v1/queues {"exclusive":false,"dead_letter":"queue:secret"}"#),
     (Reaches("publish"), r#"PUT /v1/exchanges/own-y {"alternate":"secret-x"}"#),
     (Filtered, r#"POST /v1/route {"to":"exchange:own-x","key":"k"}"#),
     (Filtered, "GET /v1/queues"),
