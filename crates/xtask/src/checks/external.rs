@@ -31,7 +31,8 @@ pub(crate) const STEPS: &[Step] = &[
         run: |root| {
             // Many of them start database servers or a browser.
             let outcome = tests(root, process::cargo(root).env("RUST_TEST_THREADS", "3"));
-            process::run(process::cargo(root).args(IGNORED_TESTS)).and(outcome)
+            let ignored = process::run(process::cargo(root).args(IGNORED_TESTS));
+            outcome.and_then(|outcome| ignored.map(|()| outcome))
         },
     },
     Step { name: "openapi", about: "the HTTP API against its specification", run: openapi::check },

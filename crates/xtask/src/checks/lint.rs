@@ -56,8 +56,15 @@ pub(crate) fn fix() -> Result<()> {
         "--allow-staged",
     ]))?;
     // Generated pages are written by the tests that check them.
-    let generators =
-        ["--test", "it", "--", "references::", "property_table::", "admin::typescript"];
+    let generators = [
+        "--test",
+        "it",
+        "--",
+        "--include-ignored",
+        "references::",
+        "property_table::",
+        "admin::typescript",
+    ];
     for tests in [&["--lib"][..], &generators] {
         let mut pages = process::cargo(&root);
         pages.args(["test", "-q", "--workspace"]).args(tests).env("COURANT_WRITE", "1");
