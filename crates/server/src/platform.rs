@@ -39,7 +39,7 @@ fn unread_bytes_on_macos(pipe: impl AsFd) -> rustix::io::Result<u64> {
     if is_closed(&pipe)? { Err(Errno::PIPE) } else { Ok(bytes) }
 }
 
-/// Returns true if the reader has closed the pipe.
+/// Returns true if the other end of the pipe is closed.
 pub(crate) fn is_closed(pipe: impl AsFd) -> rustix::io::Result<bool> {
     let mut polled = [PollFd::new(&pipe, PollFlags::OUT)];
     retry_on_intr(|| poll(&mut polled, Some(&Timespec::default())))?;

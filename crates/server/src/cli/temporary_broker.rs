@@ -15,10 +15,14 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 
+use crate::platform;
 use crate::serve::banner::READY_ON;
 
 /// The address that selects a free port.
 pub(crate) const FREE_PORT: &str = "127.0.0.1:0";
+
+/// The file with the broker's stderr. Its name also identifies a temporary broker's directory.
+const LOG: &str = "temporary-broker.log";
 
 /// The interval between checks for the broker's exit, and their number before it is killed.
 const EXIT_CHECKS: (Duration, u32) = (Duration::from_millis(10), 1000);
@@ -60,9 +64,7 @@ impl TemporaryBroker {
         let mut command =
             Command::new(std::env::current_exe().context("cannot find the courant executable")?);
         command
-            .args(["serve", "--until-stdin-ends", "--log", "warn"])
-            .arg("--then-delete")
-            .arg(std::path::absolute(&directory.0)?)
+            .args(["serve", "--until-stdin-ends", "--temporary", "--log", "warn"])
             .args(flags)
             .current_dir(&directory.0)
             // The variables of a real broker must not apply.
@@ -71,7 +73,7 @@ impl TemporaryBroker {
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(File::create(directory.0.join("log"))?);
+            .stderr(File::create(directory.0.join(LOG))?);
         let mut child = command.spawn().context("cannot start a temporary broker")?;
         let lines = child.stdout.take().into_iter().flat_map(|it| BufReader::new(it).lines());
         let addresses = lines.map_while(|line| listener_of(&line.ok()?)).collect();
@@ -99,9 +101,17 @@ impl TemporaryBroker {
 
     /// Returns the broker's warnings and errors.
     pub(crate) fn log(&self) -> String {
-        let log = fs::read_to_string(self.directory.0.join("log")).unwrap_or_default();
+        let log = fs::read_to_string(self.directory.0.join(LOG)).unwrap_or_default();
         let problems: Vec<_> = log.lines().filter(|line| !line.contains(" INFO ")).collect();
         problems.join("\n")
+    }
+}
+
+/// Runs in the broker's process as it exits, and deletes its directory if stdin is closed.
+/// Otherwise the parent process still needs the log, and deletes the directory later.
+pub(crate) fn clean_up_if_abandoned() {
+    if platform::is_closed(std::io::stdin()) == Ok(true) && Path::new(LOG).is_file() {
+        drop(std::env::current_dir().map(Directory));
     }
 }
 

@@ -100,9 +100,21 @@ fn a_killed_demo_leaves_nothing() {
 }
 
 #[test]
-fn a_demo_without_a_terminal_survives_a_hangup() {
+fn a_temporary_broker_deletes_no_other_directory() {
     let directory = tempfile::tempdir().unwrap();
-    let demo = cli::start_command(courant(directory.path(), "demo --free-ports --json")).unwrap();
+    let serve = "serve --until-stdin-ends --temporary --native 127.0.0.1:0 --http off --amqp off \
+                 --mqtt off";
+    run(courant(directory.path(), serve)).success().unwrap();
+    assert!(directory.path().join("courant-data").is_dir());
+}
+
+#[test]
+fn a_demo_under_nohup_survives_a_hangup() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut command = Command::new("nohup");
+    command.arg(binary::path().unwrap()).args(["demo", "--free-ports", "--json"]);
+    command.env("TMPDIR", directory.path());
+    let demo = cli::start_command(command).unwrap();
     let redrive = &event(&demo, "ready")["commands"][1];
     demo.signal(Signal::HUP).unwrap();
     shell(redrive);
@@ -148,7 +160,8 @@ fn words_from_other_programs_get_a_tip() {
         ("--json user ls", "options follow the command"),
         ("--addr host declare queue q", "options follow the command"),
         ("--verison", "'--version'"),
-        ("serve courant.toml", "'--config FILE'"),
+        ("-v", "'courant --version'"),
+        ("serve /etc/broker.toml", "'--config FILE'"),
         ("set q --transient", "durability cannot change"),
         ("policy set p q --max-length 5", "'max-length=1000'"),
         ("serve --port 5672", "'--native 127.0.0.1:PORT'"),

@@ -4,7 +4,6 @@
 
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
-use std::path::PathBuf;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
@@ -16,6 +15,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::MissedTickBehavior;
 
 use crate::cli::failure::Coded;
+use crate::cli::temporary_broker;
 use crate::config::{Config, Environment, Faults, Flags, Settings, Sources};
 use crate::drill;
 use crate::serve::assemble::Assembly;
@@ -75,17 +75,20 @@ pub(crate) struct Serve {
     #[arg(long, hide = true)]
     until_stdin_ends: bool,
 
-    /// Delete this temporary directory after a clean exit, in case the parent process is gone
-    #[arg(long, hide = true, value_name = "DIR", requires = "until_stdin_ends")]
-    then_delete: Option<PathBuf>,
+    /// Run as the temporary broker of "courant demo" or "courant bench"
+    #[arg(long, hide = true, requires = "until_stdin_ends")]
+    temporary: bool,
 }
 
 impl Serve {
     /// Runs the broker until a signal stops it.
-    pub(crate) async fn run(mut self) -> anyhow::Result<()> {
-        let temporary = self.then_delete.take();
-        self.serve().await?;
-        temporary.map_or(Ok(()), std::fs::remove_dir_all).context("cannot delete the directory")
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        let is_temporary = self.temporary;
+        let outcome = self.serve().await;
+        if is_temporary {
+            temporary_broker::clean_up_if_abandoned();
+        }
+        outcome
     }
 
     async fn serve(self) -> anyhow::Result<()> {

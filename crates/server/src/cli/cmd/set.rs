@@ -12,7 +12,7 @@ use crate::cli::session::Session;
 use crate::quantity::{bytes, parse_bytes, parse_ms, time};
 
 /// The value that resets a setting.
-const USUAL: &str = "default";
+const DEFAULT: &str = "default";
 
 const HELP: &str = "\
 The queue keeps its messages and its other settings. Write each setting as a flag
@@ -92,8 +92,8 @@ fn parse_change(typed: &str) -> Result<Change, String> {
     let policy = Policy::find(&name)
         .ok_or_else(|| format!("unknown queue setting {name}. See \"courant set --help\""))?;
     let value = value.trim();
-    let value = if value == USUAL { USUAL.to_owned() } else { value_of(policy, value)? };
-    if value != USUAL {
+    let value = if value == DEFAULT { DEFAULT.to_owned() } else { value_of(policy, value)? };
+    if value != DEFAULT {
         let set =
             policy.parse(&value).and_then(|value| policy.set(&mut QueuePolicies::default(), value));
         set.map_err(|_| format!("{name} takes {}", policy.takes))?;

@@ -4,6 +4,8 @@ use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use courant::Policy;
 
+const VERSION: &str = "to print the version, run 'courant --version'";
+
 /// Words that are not commands, each with its tip.
 const COMMANDS: [(&[&str], &str); 8] = [
     (&["start", "run", "server", "up"], "to start a broker, run 'courant serve'"),
@@ -19,7 +21,7 @@ const COMMANDS: [(&[&str], &str); 8] = [
         &["dashboard", "ui"],
         "the dashboard is on the broker's HTTP port, by default at http://localhost:7531/",
     ),
-    (&["version"], "to print the version, run 'courant --version'"),
+    (&["version"], VERSION),
 ];
 
 /// Flags that a command lacks, a flag that it has instead, and the tip. The first match applies.
@@ -37,11 +39,12 @@ const FLAGS: [(&[&str], &str, &str); 6] = [
         "free-ports",
         "the demo avoids the ports that are taken. See '--free-ports'",
     ),
-    (&["-c", "-f", "courant.toml"], "config", "to read a configuration file, use '--config FILE'"),
+    (&["-c", "-f", "*.toml"], "config", "to read a configuration file, use '--config FILE'"),
     (
-        &["--transient"],
+        &["--transient", "--durable"],
         "max-length",
-        "a queue's durability cannot change. Declare another queue, and use 'courant mv'",
+        "a queue's durability cannot change. It is durable unless it was declared with \
+         '--transient'",
     ),
 ];
 
@@ -70,7 +73,10 @@ fn find(error: &clap::Error, command: &Command) -> Option<&'static str> {
         ErrorKind::UnknownArgument if command.find_subcommand("serve").is_some() => {
             // A misspelled `--help` or `--version` keeps the parser's suggestion.
             let flag = error.get(ContextKind::InvalidArg)?.to_string();
-            let is_known = FLAGS.iter().any(|(flags, ..)| flags.contains(&&*flag));
+            if flag == "-v" {
+                return Some(VERSION);
+            }
+            let is_known = FLAGS.iter().any(|(flags, ..)| is_among(flags, &flag));
             (is_known || error.get(ContextKind::SuggestedArg).is_none()).then_some(WITHOUT_COMMAND)
         }
         ErrorKind::UnknownArgument => {
@@ -80,8 +86,13 @@ fn find(error: &clap::Error, command: &Command) -> Option<&'static str> {
                 return Some(SETTING_AS_FLAG);
             }
             let mut rows = FLAGS.iter();
-            rows.find(|(flags, own, _)| flags.contains(&&*flag) && has(own)).map(|row| row.2)
+            rows.find(|(flags, own, _)| is_among(flags, &flag) && has(own)).map(|row| row.2)
         }
         _ => None,
     }
+}
+
+/// Returns true if `word` is one of `words`, in which `*` at the start stands for any text.
+fn is_among(words: &[&str], word: &str) -> bool {
+    words.iter().any(|it| it.strip_prefix('*').map_or(*it == word, |end| word.ends_with(end)))
 }

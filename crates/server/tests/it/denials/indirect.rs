@@ -3,6 +3,7 @@
 use courant_e2e::broker::site::{ADMIN, Site, all_on, user};
 use courant_e2e::broker::{bodies, until};
 use courant_e2e::mqtt::Hello;
+use courant_wire::amqp::Field;
 use courant_wire::amqp::method::MethodId;
 use courant_wire::amqp::properties::Basic;
 use courant_wire::mqtt::{Version, reason};
@@ -32,6 +33,18 @@ fn a_schedule_runs_with_the_current_permissions_of_its_owner() {
     assert_eq!(published(&site), 1);
     site.reload(&owner);
     until("it runs again", || published(&site) == 2);
+}
+
+#[test]
+fn a_server_named_queue_needs_the_permission_for_its_dead_letters() {
+    let site = Site::start(&user("ann", "configure = ['amq.#']"));
+    site.declare("DECLARE exchange:secret");
+    let exclusive = 4;
+    let reply = site.amqp("ann").declare("", exclusive, |table| {
+        table.add("x-dead-letter-exchange", Field::Text(b"secret"));
+    });
+    let error = reply.unwrap().text();
+    assert!(error.contains("lacks the publish permission"), "{error}");
 }
 
 #[test]

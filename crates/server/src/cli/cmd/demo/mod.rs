@@ -3,11 +3,11 @@
 mod report;
 mod shop;
 
-use std::io::{ErrorKind, IsTerminal as _};
+use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use tokio::time::{sleep, timeout};
 
@@ -18,7 +18,7 @@ use crate::cli::temporary_broker::{FREE_PORT, TemporaryBroker};
 use crate::config::{Environment, Settings};
 use crate::platform;
 use crate::quantity::parse_ms;
-use crate::serve::signals::{Signals, hangups};
+use crate::serve::signals::Signals;
 
 const HELP: &str = "\
 The broker listens only on loopback, and ignores configuration files and COURANT_
@@ -63,17 +63,14 @@ pub(crate) struct Demo {
 impl Demo {
     /// Runs until the time is over or a signal arrives.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let (mut signals, mut hangups) = (Signals::listen()?, hangups()?);
+        let mut signals = Signals::listen()?;
         let report = Report { is_json: self.json };
         let mut broker = self.start_broker()?;
         report.started(&broker)?;
         let mut shop = Shop::open(broker.address("native"), report).await?;
-        // `nohup` redirects both streams, and expects the command to outlive its terminal.
-        let has_terminal = std::io::stdout().is_terminal() || std::io::stderr().is_terminal();
         let outcome = tokio::select! {
             outcome = self.show(&mut shop, &mut broker, report) => outcome,
             () = signals.wait() => Ok(()),
-            _ = hangups.recv(), if has_terminal => Ok(()),
         };
         let totals = shop.close();
         if broker.has_exited() {
@@ -110,8 +107,11 @@ impl Demo {
         broker: &mut TemporaryBroker,
         report: Report,
     ) -> anyhow::Result<()> {
-        let introduced = timeout(INTRODUCTION_TIME_MAX, shop.introduce()).await;
-        introduced.with_context(|| format!("the first orders did not end. {}", broker.log()))??;
+        let introduced = tokio::select! {
+            introduced = timeout(INTRODUCTION_TIME_MAX, shop.introduce()) => introduced,
+            () = until(|| broker.has_exited()) => return Ok(()),
+        };
+        introduced.map_err(|_| anyhow!("the first orders are blocked.\n{}", broker.log()))??;
         report.ready(broker, self.duration_ms.is_none())?;
         let environment = Environment::read();
         for name in CLIENT_VARIABLES {
@@ -122,17 +122,19 @@ impl Demo {
         // Without a reader, nobody would know that the demo is still running.
         let is_abandoned =
             || self.duration_ms.is_none() && platform::is_closed(std::io::stdout()) == Ok(true);
-        let exit = async {
-            while !broker.has_exited() && !is_abandoned() {
-                sleep(CHECK_EVERY).await;
-            }
-        };
         tokio::select! {
             () = shop.trade() => {}
-            () = exit => {}
+            () = until(|| broker.has_exited() || is_abandoned()) => {}
             () = sleep(self.duration_ms.map_or(Duration::MAX, Duration::from_millis)) => {}
         }
         Ok(())
+    }
+}
+
+/// Waits until a condition holds.
+async fn until(mut condition: impl FnMut() -> bool) {
+    while !condition() {
+        sleep(CHECK_EVERY).await;
     }
 }
 
