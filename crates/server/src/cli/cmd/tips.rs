@@ -71,11 +71,11 @@ fn find(error: &clap::Error, command: &Command) -> Option<&'static str> {
             COMMANDS.iter().find(|(words, _)| words.contains(&&*word)).map(|(_, tip)| *tip)
         }
         ErrorKind::UnknownArgument if command.find_subcommand("serve").is_some() => {
-            // A misspelled `--help` or `--version` keeps the parser's suggestion.
             let flag = error.get(ContextKind::InvalidArg)?.to_string();
             if flag == "-v" {
                 return Some(VERSION);
             }
+            // A misspelled `--help` or `--version` keeps the parser's suggestion.
             let is_known = FLAGS.iter().any(|(flags, ..)| is_among(flags, &flag));
             (is_known || error.get(ContextKind::SuggestedArg).is_none()).then_some(WITHOUT_COMMAND)
         }
