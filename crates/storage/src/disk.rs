@@ -15,7 +15,7 @@ use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
 use crate::direct::{Direct, Staging};
-use crate::platform;
+use crate::platform::files;
 
 /// A flat folder of files.
 pub trait Disk: Send + Sync {
@@ -238,7 +238,7 @@ impl RealDisk {
     /// With a second handle, if there is one for it, that writes around the page cache.
     fn log_file(&self, name: &str, flags: OFlags) -> io::Result<Arc<dyn File>> {
         let file = self.open_with(name, flags)?;
-        let direct = platform::DIRECT.and_then(|flag| self.open_with(name, flag).ok());
+        let direct = files::DIRECT.and_then(|flag| self.open_with(name, flag).ok());
         let direct = direct.map(|file| Direct::new(file, &self.staging));
         Ok(Arc::new(RealFile { file, direct }))
     }
@@ -367,7 +367,7 @@ impl File for RealFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        if platform::try_allocate(&self.file, len)? { Ok(()) } else { write_zeros(self, len) }
+        if files::try_allocate(&self.file, len)? { Ok(()) } else { write_zeros(self, len) }
     }
 
     fn len(&self) -> io::Result<u64> {

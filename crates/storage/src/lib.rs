@@ -26,7 +26,8 @@ pub mod limits;
 mod living;
 pub mod memory;
 pub mod pipeline;
-mod platform;
+#[doc(hidden)]
+pub mod platform;
 mod room;
 #[cfg(any(test, feature = "testing"))]
 #[expect(clippy::cast_possible_truncation, reason = "test machinery: small numbers from dice")]

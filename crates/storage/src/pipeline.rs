@@ -15,14 +15,14 @@
 //! - There is disk space for every admitted append (`room.rs`).
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
-use std::thread::{Builder, JoinHandle};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use crate::batch::{Batch, OpenBatch};
 use crate::error::{AppendError, CloseError, Poison, StartError};
 use crate::frame::{LaneId, Offset, Seq};
 use crate::limits::{FULL_DISK_PAUSE_MS, OPENING_BYTES};
+use crate::platform::{self, Condvar, JoinHandle};
 use crate::room::{NoRoom, Room};
 use crate::spares::Spares;
 use crate::store::{Listener, Purpose, Ticket, Urgency};
@@ -130,7 +130,7 @@ impl Pipeline {
             options,
             room,
             intake: Mutex::default(),
-            wake: Condvar::new(),
+            wake: Condvar::default(),
             committed: AtomicU64::new(0),
             in_flight_bytes: AtomicUsize::new(0),
             committed_bytes: AtomicU64::new(0),
@@ -159,7 +159,7 @@ impl Pipeline {
             seal_at: None,
             sync_time: Duration::ZERO,
         };
-        *thread = Some(Builder::new().name("log".into()).spawn(|| log.run()).map_err(|error| {
+        *thread = Some(platform::spawn("log", || log.run()).map_err(|error| {
             self.shared.intake().phase = Phase::Opened;
             StartError::Thread(error)
         })?);
@@ -273,7 +273,8 @@ impl Pipeline {
 
     /// Commits, seals and joins; a pipeline that was never started is only marked as closed.
     pub fn close(&self) -> Result<(), CloseError> {
-        let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
+        let thread = platform::lock_held_across_waits(&self.thread);
+        let mut thread = thread.unwrap_or_else(PoisonError::into_inner);
         {
             let mut intake = self.shared.intake();
             match intake.phase {
@@ -379,7 +380,7 @@ impl<S: Sink> LogThread<S> {
                     match self.sink.seal(false) {
                         // It is tried again when the next one is due.
                         Err(cause) if cause.passes() => {
-                            self.seal_at = Some(Instant::now() + self.seal_delay());
+                            self.seal_at = Some(platform::now() + self.seal_delay());
                             Ok(())
                         }
                         sealed => sealed,
@@ -409,7 +410,7 @@ impl<S: Sink> LogThread<S> {
         // An ack is likely to follow a commit. The timer saves it from waking this thread.
         let mut expects_append = self.unsynced.is_empty() && self.seal_at.is_some();
         loop {
-            let now = Instant::now();
+            let now = platform::now();
             if std::mem::take(&mut expects_append) || !intake.open.is_empty() {
                 intake.write_at.get_or_insert(now + shared.options.write_delay);
             }
@@ -420,8 +421,8 @@ impl<S: Sink> LogThread<S> {
             let seal_at = self.seal_at.filter(|_| intake.open.is_empty());
             let deadline = intake.write_at.into_iter().chain(self.sync_at.or(seal_at)).min();
             let time = deadline.map_or(Duration::MAX, |at| at - now);
-            let waited = shared.wake.wait_timeout(intake, time);
-            let Ok((awake, _)) = waited else { return Step::Fail(Poison::Panicked) };
+            let waited = shared.wake.wait(&shared.intake, intake, time);
+            let Ok(awake) = waited else { return Step::Fail(Poison::Panicked) };
             intake = awake;
             intake.asleep = false;
         }
@@ -477,7 +478,7 @@ impl<S: Sink> LogThread<S> {
         if sync || self.shared.options.sync_delay.is_zero() {
             return self.sync();
         }
-        self.sync_at.get_or_insert_with(|| Instant::now() + self.shared.options.sync_delay);
+        self.sync_at.get_or_insert_with(|| platform::now() + self.shared.options.sync_delay);
         Ok(())
     }
 
@@ -486,9 +487,9 @@ impl<S: Sink> LogThread<S> {
         if !cause.passes() {
             return Err(cause);
         }
-        let is_running = |intake: &mut Intake| intake.phase == Phase::Running;
-        let waited = self.shared.wake.wait_timeout_while(self.shared.intake(), pause, is_running);
-        match &waited.unwrap_or_else(PoisonError::into_inner).0.phase {
+        let is_running = |intake: &Intake| intake.phase == Phase::Running;
+        let waited = self.shared.wake.wait_while(&self.shared.intake, pause, is_running);
+        match &waited.unwrap_or_else(PoisonError::into_inner).phase {
             Phase::Running => Ok(()),
             Phase::Poisoned(other) => Err(other.clone()),
             _ => Err(cause),
@@ -496,9 +497,9 @@ impl<S: Sink> LogThread<S> {
     }
 
     fn sync(&mut self) -> Result<(), Poison> {
-        let start = Instant::now();
+        let start = platform::now();
         self.sink.sync()?;
-        self.sync_time = start.elapsed();
+        self.sync_time = platform::since(start);
         self.sink.committed(&self.unsynced);
         self.sync_at = None;
         let Some(up_to) = self.unsynced.last().map(|batch| batch.ticket()) else { return Ok(()) };
@@ -508,7 +509,7 @@ impl<S: Sink> LogThread<S> {
         let bytes = self.unsynced.iter().map(|batch| batch.frames_len_bytes()).sum();
         self.shared.committed_bytes.fetch_add(bytes as u64, Ordering::AcqRel);
         self.unsynced.clear();
-        self.seal_at = Some(Instant::now() + self.seal_delay());
+        self.seal_at = Some(platform::now() + self.seal_delay());
         self.give_room(bytes);
         Ok(())
     }

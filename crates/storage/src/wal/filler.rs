@@ -14,17 +14,15 @@
 //! WAL's own sync. Here, an error only stops the filling. The WAL writes everything that it needs
 //! itself, and overwrites whatever a failed fill left behind.
 
-use std::sync::Arc;
-use std::thread::{Builder, JoinHandle};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-
-use parking_lot::{Condvar, Mutex};
 
 use crate::direct::ALIGN_BYTES;
 use crate::disk::write_full;
 use crate::error::Poison;
 use crate::limits::FULL_DISK_PAUSE_MS;
 use crate::pipeline::Waker;
+use crate::platform::{self, Condvar, JoinHandle};
 use crate::wal::directory::{Directory, folder, synced, written};
 use crate::wal::segment::Segment;
 
@@ -95,16 +93,16 @@ impl Filler {
             directory: Arc::clone(directory),
             wake_log,
             progress: Mutex::new(progress),
-            wake: Condvar::new(),
+            wake: Condvar::default(),
         });
         let worker = Arc::clone(&shared);
-        let thread = Builder::new().name("log-filler".into()).spawn(move || worker.run()).ok()?;
+        let thread = platform::spawn("log-filler", move || worker.run()).ok()?;
         Some(Filler { shared, thread: Some(thread) })
     }
 
     /// The log was written up to `written_to`.
     pub(crate) fn advance(&self, segment: &Arc<Segment>, written_to: u64) {
-        let mut progress = self.shared.progress.lock();
+        let mut progress = self.shared.progress();
         if progress.segment.id != segment.id {
             progress.segment = Arc::clone(segment);
             progress.written_to = 0;
@@ -125,7 +123,7 @@ impl Filler {
 
 impl Drop for Filler {
     fn drop(&mut self) {
-        self.shared.progress.lock().stopped = true;
+        self.shared.progress().stopped = true;
         self.shared.wake.notify_one();
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
@@ -142,6 +140,18 @@ impl Progress {
 }
 
 impl Shared {
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wait<'a>(
+        &'a self,
+        progress: MutexGuard<'a, Progress>,
+        timeout: Duration,
+    ) -> MutexGuard<'a, Progress> {
+        self.wake.wait(&self.progress, progress, timeout).unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn run(&self) {
         let buffer = vec![0; usize::try_from(STEP_BYTES).unwrap_or(0) + ALIGN_BYTES];
         let zeros = buffer.get(buffer.as_ptr().align_offset(ALIGN_BYTES)..).unwrap_or(&buffer);
@@ -149,7 +159,7 @@ impl Shared {
             let done = match task {
                 Task::Fill { segment, up_to } => match self.fill(&segment, up_to, zeros) {
                     Err(Poison::DiskFull { .. }) => {
-                        self.progress.lock().fills = false;
+                        self.progress().fills = false;
                         Ok(())
                     }
                     filled => filled,
@@ -171,7 +181,7 @@ impl Shared {
 
     fn pause(&self) {
         let pause = Duration::from_millis(FULL_DISK_PAUSE_MS);
-        self.wake.wait_while_for(&mut self.progress.lock(), |it| !it.stopped, pause);
+        drop(self.wake.wait_while(&self.progress, pause, |it| !it.stopped));
     }
 
     fn is_full(&self) -> bool {
@@ -200,7 +210,7 @@ impl Shared {
     }
 
     fn next(&self) -> Option<Task> {
-        let mut progress = self.progress.lock();
+        let mut progress = self.progress();
         loop {
             if progress.stopped {
                 return None;
@@ -209,11 +219,11 @@ impl Shared {
                 return Some(task);
             }
             if !self.is_full() {
-                self.wake.wait(&mut progress);
+                progress = self.wait(progress, Duration::MAX);
                 continue;
             }
             progress.pauses = true;
-            self.wake.wait_for(&mut progress, Duration::from_millis(FULL_DISK_PAUSE_MS));
+            progress = self.wait(progress, Duration::from_millis(FULL_DISK_PAUSE_MS));
             progress.pauses = false;
             if !progress.stopped && self.is_full() {
                 return Some(Task::Regain { after: progress.segment.id });

@@ -14,12 +14,14 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use crate::checksum::crc32c;
 use crate::disk::{Disk, File};
 use crate::frame::{le_u32, le_u64};
 use crate::limits::SECTOR_BYTES;
+use crate::platform::Condvar;
 
 /// A place in the log: everything before it is meant. Marks are ordered as the log is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -156,7 +158,7 @@ impl Segment {
             damaged: AtomicBool::new(false),
             size: AtomicU64::new(FIRST_BATCH_AT),
             claims: Mutex::new(Claims { taken: FIRST_BATCH_AT, filling: None }),
-            released: Condvar::new(),
+            released: Condvar::default(),
         }
     }
 
@@ -227,7 +229,8 @@ impl Segment {
     pub(crate) fn claim_for_log(&self, end: u64) {
         let mut claims = self.claims.lock().unwrap_or_else(PoisonError::into_inner);
         while claims.filling.is_some_and(|(from, _)| from < end) {
-            claims = self.released.wait(claims).unwrap_or_else(PoisonError::into_inner);
+            let waited = self.released.wait(&self.claims, claims, Duration::MAX);
+            claims = waited.unwrap_or_else(PoisonError::into_inner);
         }
         claims.taken = claims.taken.max(end);
     }

@@ -1,0 +1,52 @@
+//! The threads and condition variables of the operating system.
+
+use std::io;
+use std::sync::{LockResult, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+#[cfg_attr(feature = "testing", expect(unreachable_pub, reason = "`hosted.rs` wraps them"))]
+pub use std::thread::{JoinHandle, Thread, current, park_timeout};
+
+/// Starts a named thread.
+#[cfg_attr(feature = "testing", expect(unreachable_pub, reason = "`hosted.rs` wraps it"))]
+pub fn spawn<T: Send + 'static>(
+    name: &str,
+    run: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<JoinHandle<T>> {
+    // With a box, the code that starts a thread is not compiled again for each closure.
+    let run: Box<dyn FnOnce() -> T + Send> = Box::new(run);
+    std::thread::Builder::new().name(name.to_owned()).spawn(run)
+}
+
+/// A condition variable.
+#[derive(Debug, Default)]
+#[cfg_attr(feature = "testing", expect(unreachable_pub, reason = "`hosted.rs` wraps it"))]
+pub struct Condvar(std::sync::Condvar);
+
+#[cfg_attr(feature = "testing", expect(unreachable_pub, reason = "`hosted.rs` wraps it"))]
+impl Condvar {
+    /// Releases the guard of a mutex until a notification or the timeout. It can return earlier.
+    pub fn wait<'a, T>(
+        &self,
+        _mutex: &'a Mutex<T>,
+        guard: MutexGuard<'a, T>,
+        timeout: Duration,
+    ) -> LockResult<MutexGuard<'a, T>> {
+        match self.0.wait_timeout(guard, timeout) {
+            Ok((guard, _)) => Ok(guard),
+            Err(poisoned) => Err(PoisonError::new(poisoned.into_inner().0)),
+        }
+    }
+
+    /// Wakes at least one waiting thread.
+    #[inline]
+    pub fn notify_one(&self) {
+        self.0.notify_one();
+    }
+
+    /// Wakes all waiting threads.
+    #[inline]
+    pub fn notify_all(&self) {
+        self.0.notify_all();
+    }
+}
