@@ -59,7 +59,8 @@ macro_rules! named_enum {
 
 pub mod access;
 mod admin;
-mod bytes;
+#[doc(hidden)]
+pub mod bugs;
 pub mod collections;
 pub mod conditions;
 mod consume;

@@ -304,6 +304,12 @@ impl Engine {
             && !self.is_bound(id)
     }
 
+    /// Returns true if the deletion of an exchange is due or has yet to be committed.
+    pub fn has_ending_exchanges(&self) -> bool {
+        !self.volatile.unused_exchanges.is_empty()
+            || !self.volatile.pending.gone_exchanges.is_empty()
+    }
+
     /// Takes the next exchange that goes because no binding leads from it any more; its record is
     /// written now.
     pub(crate) fn take_unused_exchange(&mut self) -> Option<ExchangeId> {

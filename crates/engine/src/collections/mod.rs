@@ -1,5 +1,6 @@
 //! Containers and algorithms that know nothing about messages.
 
+pub(crate) mod bytes;
 mod order;
 pub mod slab;
 

@@ -12,7 +12,7 @@
 //! there are no rare columns, the second if there are only deadlines, and otherwise the third. A
 //! page of the fourth kind holds deduplication keys, each as hash u128 │ message u64 │ until u64.
 
-use crate::bytes::{Bad, Input, put_count, put_u32, put_u64};
+use crate::collections::bytes::{Bad, Input, put_count, put_u32, put_u64};
 use crate::conditions::Conditions;
 use crate::limits::CHUNK_ENTRIES;
 use crate::name::QueueId;

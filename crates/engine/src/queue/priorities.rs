@@ -1,6 +1,6 @@
 //! A set of message priorities.
 
-use crate::bytes::{Bad, Input, put_u32};
+use crate::collections::bytes::{Bad, Input, put_u32};
 
 /// In the stored form, the bit of priority 0 means that the words for 32 to 255 follow.
 const HAS_MORE: u32 = 1;

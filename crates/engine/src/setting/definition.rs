@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::accounts::{ACCOUNTS_FORMAT, Account};
 use super::home::{HOME_FORMAT, HomeChange};
-use crate::bytes::{Bad, Input, put_count, put_u16, put_u32, put_u64};
+use crate::collections::bytes::{Bad, Input, put_count, put_u16, put_u32, put_u64};
 use crate::exchange::{ExchangeExtras, Key, Target};
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::partition::{Layout, ShardSet};

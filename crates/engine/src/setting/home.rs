@@ -3,7 +3,7 @@
 //! A home is the part of a node that keeps its clients' connections. After a leader change, it
 //! sends its unanswered requests again, and these facts tell which of them have taken effect.
 
-use crate::bytes::{Bad, Input, put_count, put_u32, put_u64};
+use crate::collections::bytes::{Bad, Input, put_count, put_u32, put_u64};
 use crate::name::QueueId;
 use std::collections::BTreeMap;
 

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::bugs::Bug;
 use crate::collections::OrderBy as _;
 use crate::internal::role::QueueRole;
 use crate::limits::{POLICY_COMPILED_BYTES_MAX, POLICY_PATTERN_BYTES_MAX};
@@ -313,6 +314,7 @@ impl Compiled {
             QueueRole::Subscription => Some(Reach::Only(&SESSION_LIMITS)),
             // A policy for a queue must not expire or drop that queue's dead letters.
             QueueRole::DeadLetters if is_for_owner => limits(&CAPACITY),
+            QueueRole::Results if Bug::PolicyCapsResults.is_on() => Some(Reach::All),
             // Results grow with the throughput, and say nothing about a backlog.
             QueueRole::Results if is_for_owner && own.is_for_results() => {
                 limits(&["max_bytes"]).filter(|_| is_for_all())

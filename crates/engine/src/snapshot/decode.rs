@@ -4,7 +4,7 @@ use super::root::{
     ALL_ALIVE, INLINE, TO_EXCHANGE, TO_QUEUE, WITH_ALL, WITH_BITS, WITH_DEADLINES, WITH_FAILED,
     WITH_LENDER, WITH_MORE, WITH_RARE, WITH_RETAINED, WITHOUT_FAILED, version_of,
 };
-use crate::bytes::{Bad, Input};
+use crate::collections::bytes::{Bad, Input};
 use crate::conditions::NEVER;
 use crate::delivery::Attempts;
 use crate::exchange::{Exchange, ExchangeKind, ExchangeSpec, Table, Target};

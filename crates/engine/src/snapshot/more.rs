@@ -8,7 +8,7 @@
 //!   definitions:    each as in its record. The whole list is omitted if it is empty.
 //! ```
 
-use crate::bytes::{Bad, Input, put_count, put_u32, put_u64};
+use crate::collections::bytes::{Bad, Input, put_count, put_u32, put_u64};
 use crate::engine::Engine;
 use crate::name::NamespaceId;
 use crate::queue::page::{Contents, Page, put_keys, take_keys};

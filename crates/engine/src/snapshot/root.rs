@@ -45,7 +45,7 @@
 //! live messages are omitted. The decoder does not trust its input: it checks each count against
 //! the remaining bytes before using it.
 
-use crate::bytes::{put_count, put_u16, put_u32, put_u64};
+use crate::collections::bytes::{put_count, put_u16, put_u32, put_u64};
 use crate::exchange::{Exchange, Table, Target};
 use crate::limits::CHUNK_ENTRIES;
 use crate::name::{Name, QueueId};

@@ -14,7 +14,7 @@ const ENTRIES_MAX: usize = 25;
 const LAYERS: &[(&str, &str)] = &[
     (
         "engine",
-        "bytes collections delivery limits message refusal id name internal effect partition \
+        "bugs collections delivery limits message refusal id name internal effect partition \
          exchange access setting conditions record queue state engine snapshot maintenance publish \
          consume admin lib",
     ),
