@@ -4,6 +4,7 @@
 //! `courant` binary, and may change in any release:
 //!
 //! - `replica.rs` is one node's copy of the data, which follows the leader or leads.
+//! - `term.rs` serves clients with a leader's broker, from the start of a term to its end.
 //! - `store.rs` is the store that the replica's shard sees, and `local.rs` is the WAL below it.
 //! - `entry.rs` encodes what is replicated, and `export.rs` copies the data for another node.
 //! - `frontend.rs` has the traits between the protocol adapters and the Raft code.
@@ -20,6 +21,7 @@ mod logins;
 mod replica;
 mod status;
 mod store;
+mod term;
 
 pub use status::{
     ClusterState, ClusterStatus, NodeRole, NodeStatus, PlacementStatus, ReplicaStatus, ShardStatus,
@@ -38,4 +40,5 @@ pub use {
     logins::Logins,
     replica::{ApplyError, Promotion, Replica, ReplicaHandle},
     store::{Missing, Peers, Proposer},
+    term::{Consensus, Term, TermEnd},
 };

@@ -1,19 +1,19 @@
 //! Leadership terms. A broker lives for exactly one.
 //!
 //! 1. Commit a blank entry, so that all entries of earlier terms have been applied.
-//! 2. Promote the replica, start its broker, let the homes resume, and start the listeners.
-//! 3. Serve until the majority is lost, another node should take over, or shards are added.
-//! 4. Close the broker, and reopen the replica as a follower.
+//! 2. Promote the replica, and start its broker.
+//! 3. Run its [`Term`] until the majority is lost, another node should lead, or shards are added.
+//! 4. Reopen the replica as a follower.
 
 use super::core::Core;
-use super::member::Member;
+use super::member::{Member, Role};
 use super::{balance, fitness, forward, growth, members, watch};
 use crate::bugs::{Bug, Gap};
 use crate::error::ClusterError;
 use crate::net::messages::Method;
 use crate::raft::types::{LeaderId, Payload, lease};
 use bytes::Bytes;
-use courant::cluster::{Frontend, Homes, Proposer};
+use courant::cluster::{Boxed, Consensus, Frontend, Proposer, Term, TermEnd};
 use courant::tasks::blocking;
 use courant::{Broker, OpenError};
 use openraft::errors::{ClientWriteError, ForwardReason};
@@ -47,7 +47,7 @@ pub(super) async fn run(
         }
         let id = *member.role.leading.borrow();
         if let Some(id) = id.filter(|_| !member.is_removed()) {
-            Term::new(&core, &member, id).run(&*frontend).await?;
+            Leader::new(&core, &member, id).run(&*frontend).await?;
         }
         if core.is_stopping() || member.is_removed() {
             return Ok(());
@@ -63,8 +63,8 @@ pub(super) async fn best_successor(core: &Core, member: &Member) -> Option<u64> 
         .or_else(|| members::successors(core, member, member.id).first().copied())
 }
 
-/// One leadership term.
-struct Term {
+/// Raft's part in one leadership term.
+struct Leader {
     core: Arc<Core>,
     member: Arc<Member>,
     id: LeaderId,
@@ -76,7 +76,7 @@ struct Term {
     gap: Mutex<Gap>,
 }
 
-impl Term {
+impl Leader {
     fn new(core: &Arc<Core>, member: &Arc<Member>, id: LeaderId) -> Arc<Self> {
         let (is_deposed, unchecked_bytes, gap) = Default::default();
         let (core, member) = (Arc::clone(core), Arc::clone(member));
@@ -94,7 +94,7 @@ impl Term {
             requested.filter(|_| is_held)
         };
         if let Some(successor) = successor {
-            self.transfer(successor).await;
+            self.transfer_to(successor).await;
             return Ok(());
         }
         if is_held
@@ -110,7 +110,7 @@ impl Term {
         let _term = member.role.term.lock().await;
         let barrier =
             async { member.raft.write_blank().await.ok().map(|done| done.log_id.leader_id) };
-        if self.while_leading(barrier).await.flatten() != Some(self.id) {
+        if (&*self as &dyn Consensus).while_leading(barrier).await.flatten() != Some(self.id) {
             return Ok(());
         }
         if member.shard == 0 {
@@ -120,35 +120,23 @@ impl Term {
             growth::adopt(core, stored).await?;
         }
         if let Some(broker) = Arc::clone(&self).start_broker().await? {
-            let mut successor = None;
-            if self.while_leading(self.resume_homes(&broker, frontend)).await.is_some() {
-                frontend.start(member.shard, broker.clone()).await;
-                member.role.serving.send_replace(Some(broker.clone()));
-                let (shard, term) = (core.label(member.shard), self.id.term);
-                tracing::info!(shard, term, "this node is the leader and accepts clients");
-                successor = self.serve(&broker, frontend).await;
+            let Role { homes, serving, .. } = &member.role;
+            let (shard, consensus) = (member.shard, &*self);
+            let end = Term { shard, broker, frontend, consensus, homes, serving }.run().await;
+            if end != TermEnd::HandedOver {
+                tracing::warn!(shard = core.label(shard), "this node is no longer the leader");
             }
-            member.role.homes.send_replace(None);
-            member.role.serving.send_replace(None);
-            frontend.stop(member.shard);
-            self.end(&broker, successor).await?;
+            if end == TermEnd::Failed && !self.is_deposed.load(Ordering::Relaxed) {
+                let cause =
+                    "the broker stopped after an internal error. See the log, and restart it";
+                return Err(ClusterError::failed(cause));
+            }
         }
         if core.is_stopping() {
             return Ok(());
         }
         let machine = Arc::clone(&member.machine);
         blocking(move || machine.reopen()).await
-    }
-
-    /// Accepts the streams of homes, and waits until those of earlier terms have resumed or ended.
-    async fn resume_homes(&self, broker: &Broker, frontend: &dyn Frontend) {
-        let (core, homes) = (&*self.core, Homes::new(broker.clone()));
-        frontend.prepare(self.member.shard, broker);
-        self.member.role.homes.send_replace(Some(Arc::clone(&homes)));
-        let is_running = |run| {
-            run == core.run || core.peers.online().iter().any(|it| it.run == run && !it.is_stopping)
-        };
-        homes.resume(&is_running).await;
     }
 
     /// Returns true if any healthy voter would be a better leader.
@@ -179,8 +167,10 @@ impl Term {
     }
 
     /// Waits for the end of the term. Returns the node that should take over, if there is one.
-    async fn serve(&self, broker: &Broker, frontend: &dyn Frontend) -> Option<u64> {
+    async fn await_end(&self, broker: &Broker, frontend: &dyn Frontend) -> Option<u64> {
         let (core, member) = (&*self.core, &*self.member);
+        let (shard, term) = (core.label(member.shard), self.id.term);
+        tracing::info!(shard, term, "this node is the leader and accepts clients");
         let mut stopping = core.stopping.subscribe();
         let mut requested = member.role.successor.subscribe();
         let mut counts = core.shard_count.subscribe();
@@ -198,19 +188,15 @@ impl Term {
                 }
             }
         };
-        let end = async {
-            tokio::select! {
-                () = broker.failed() => None,
-                () = async { drop(counts.wait_for(|it| *it != self.shard_count).await) } => None,
-                successor = better => Some(successor),
-                successor = self.better_relay(broker, frontend) => Some(successor),
-                successor = async { *requested.wait_for(Option::is_some).await.ok()? } => successor,
-                () = async { drop(stopping.wait_for(|it| *it).await) } => {
-                    best_successor(core, member).await
-                }
+        tokio::select! {
+            () = async { drop(counts.wait_for(|it| *it != self.shard_count).await) } => None,
+            successor = better => Some(successor),
+            successor = self.better_relay(broker, frontend) => Some(successor),
+            successor = async { *requested.wait_for(Option::is_some).await.ok()? } => successor,
+            () = async { drop(stopping.wait_for(|it| *it).await) } => {
+                best_successor(core, member).await
             }
-        };
-        self.while_leading(end).await.flatten()
+        }
     }
 
     /// Waits until an outbox relay is failing, and returns a voter that can read the outboxes while
@@ -235,35 +221,8 @@ impl Term {
         }
     }
 
-    /// Closes the broker, cleanly if the node still leads, and transfers the leadership.
-    async fn end(&self, broker: &Broker, successor: Option<u64>) -> Result<(), ClusterError> {
-        let is_leading = *self.member.role.leading.borrow() == Some(self.id);
-        if broker.is_poisoned() || !is_leading {
-            let is_internal = broker.is_poisoned() && !self.is_deposed.load(Ordering::Relaxed);
-            let _ = broker.close().await;
-            let shard = self.core.label(self.member.shard);
-            tracing::warn!(shard, "this node is no longer the leader");
-            let cause = "the broker stopped after an internal error. See the log, and restart it";
-            return if is_internal { Err(ClusterError::failed(cause)) } else { Ok(()) };
-        }
-        if let Some(successor) = successor.filter(|_| fitness::is_stalled(&self.core)) {
-            // Closing the broker may wait for the disk.
-            broker.end_sessions();
-            self.transfer(successor).await;
-            let _ = broker.close().await;
-            return Ok(());
-        }
-        if broker.hand_over().await {
-            self.commit(Bytes::new()).await;
-        }
-        if let Some(successor) = successor {
-            self.transfer(successor).await;
-        }
-        Ok(())
-    }
-
     /// Lets another voter take over, and waits until it has.
-    async fn transfer(&self, successor: u64) {
+    async fn transfer_to(&self, successor: u64) {
         let (core, shard) = (&self.core, self.member.shard);
         let to = core.address_of(successor);
         tracing::info!(shard = core.label(shard), to, "transferring the leadership");
@@ -275,18 +234,8 @@ impl Term {
         }
     }
 
-    /// Runs `work` until it is done or the term has ended.
-    async fn while_leading<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let mut leading = self.member.role.leading.subscribe();
-        tokio::select! {
-            biased;
-            () = async { drop(leading.wait_for(|id| *id != Some(self.id)).await) } => None,
-            result = work => Some(result),
-        }
-    }
-
     /// Returns true once an entry has been committed and applied.
-    async fn commit(&self, entry: Bytes) -> bool {
+    async fn write(&self, entry: Bytes) -> bool {
         let write = async {
             loop {
                 let (responder, done) = ProgressResponder::complete_only();
@@ -306,11 +255,47 @@ impl Term {
                 }
             }
         };
-        self.while_leading(write).await == Some(true)
+        (self as &dyn Consensus).while_leading(write).await == Some(true)
     }
 }
 
-impl Proposer for Term {
+impl Consensus for Leader {
+    fn is_leading(&self) -> bool {
+        *self.member.role.leading.borrow() == Some(self.id)
+    }
+
+    fn deposed(&self) -> Boxed<'_, ()> {
+        let mut leading = self.member.role.leading.subscribe();
+        Box::pin(async move { drop(leading.wait_for(|id| *id != Some(self.id)).await) })
+    }
+
+    fn is_running(&self, run: u64) -> bool {
+        let Core { run: own, peers, .. } = &*self.core;
+        run == *own || peers.online().iter().any(|it| it.run == run && !it.is_stopping)
+    }
+
+    fn is_stalled(&self) -> bool {
+        fitness::is_stalled(&self.core)
+    }
+
+    fn wants_end<'a>(
+        &'a self,
+        broker: &'a Broker,
+        frontend: &'a dyn Frontend,
+    ) -> Boxed<'a, Option<u64>> {
+        Box::pin(self.await_end(broker, frontend))
+    }
+
+    fn commit(&self, entry: Bytes) -> Boxed<'_, bool> {
+        Box::pin(self.write(entry))
+    }
+
+    fn transfer(&self, successor: u64) -> Boxed<'_, ()> {
+        Box::pin(self.transfer_to(successor))
+    }
+}
+
+impl Proposer for Leader {
     fn propose(&self, mut entry: Bytes) -> bool {
         if Bug::Gap.is_on() {
             let Some(other) = self.gap.lock().filter(&entry) else { return true };
@@ -320,7 +305,7 @@ impl Proposer for Term {
             self.unchecked_bytes.store(0, Ordering::Relaxed);
             self.member.check_disk();
         }
-        let is_committed = self.core.runtimes.clients.block_on(self.commit(entry));
+        let is_committed = self.core.runtimes.clients.block_on(self.write(entry));
         self.is_deposed.fetch_or(!is_committed, Ordering::Relaxed);
         is_committed
     }

@@ -1,0 +1,132 @@
+//! The course of a leadership term, once its broker has started.
+//!
+//! 1. Accept the streams of homes, and wait until those of earlier terms have resumed or ended.
+//! 2. Start the listeners, and serve until the node is deposed or wants to stop leading.
+//! 3. Close the broker. A node that still leads hands over first, and then transfers its role.
+
+use super::frontend::Frontend;
+use super::link::Homes;
+use crate::broker::Broker;
+use crate::sharding::partition::Boxed;
+use bytes::Bytes;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// Raft, as one leadership term sees it.
+pub trait Consensus: Send + Sync {
+    /// Returns true until this node has learned that the term is over.
+    fn is_leading(&self) -> bool;
+
+    /// Waits until [`Self::is_leading`] is false.
+    fn deposed(&self) -> Boxed<'_, ()>;
+
+    /// Returns true if the process with this ID responds, and is not stopping.
+    fn is_running(&self, node: u64) -> bool;
+
+    /// Returns true while this node's disk hangs.
+    fn is_stalled(&self) -> bool;
+
+    /// Waits until a serving leader should stop. Returns the member that should take over.
+    fn wants_end<'a>(
+        &'a self,
+        broker: &'a Broker,
+        frontend: &'a dyn Frontend,
+    ) -> Boxed<'a, Option<u64>>;
+
+    /// Returns true once an entry has been committed and applied.
+    fn commit(&self, entry: Bytes) -> Boxed<'_, bool>;
+
+    /// Lets another member take over, and waits until it has.
+    fn transfer(&self, successor: u64) -> Boxed<'_, ()>;
+}
+
+impl dyn Consensus + '_ {
+    /// Runs `work` until it is done or the node is deposed.
+    pub async fn while_leading<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.deposed() => None,
+            result = work => Some(result),
+        }
+    }
+}
+
+/// The way in which a term has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TermEnd {
+    /// The node was still the leader when it closed the broker.
+    HandedOver,
+    /// The node has lost its majority.
+    Deposed,
+    /// The broker has stopped, after a failed proposal or an internal error.
+    Failed,
+}
+
+/// One leadership term of a shard.
+pub struct Term<'a> {
+    /// The number of the shard.
+    pub shard: u16,
+    /// The broker, which has just started.
+    pub broker: Broker,
+    /// The node's listeners.
+    pub frontend: &'a dyn Frontend,
+    /// Raft.
+    pub consensus: &'a dyn Consensus,
+    /// Set while the term accepts the streams of homes.
+    pub homes: &'a watch::Sender<Option<Arc<Homes>>>,
+    /// Set while the term accepts clients and links.
+    pub serving: &'a watch::Sender<Option<Broker>>,
+}
+
+impl Term<'_> {
+    /// Runs the term. Its broker is closed afterward, so reopen the replica to follow again.
+    pub async fn run(self) -> TermEnd {
+        let Self { shard, ref broker, frontend, consensus, homes, serving } = self;
+        let mut successor = None;
+        if consensus.while_leading(self.resume_homes()).await.is_some() {
+            frontend.start(shard, broker.clone()).await;
+            serving.send_replace(Some(broker.clone()));
+            let end = async {
+                tokio::select! {
+                    () = broker.failed() => None,
+                    successor = consensus.wants_end(broker, frontend) => successor,
+                }
+            };
+            successor = consensus.while_leading(end).await.flatten();
+        }
+        homes.send_replace(None);
+        serving.send_replace(None);
+        frontend.stop(shard);
+        self.end(successor).await
+    }
+
+    async fn resume_homes(&self) {
+        let homes = Homes::new(self.broker.clone());
+        self.frontend.prepare(self.shard, &self.broker);
+        self.homes.send_replace(Some(Arc::clone(&homes)));
+        homes.resume(&|node| self.consensus.is_running(node)).await;
+    }
+
+    async fn end(&self, successor: Option<u64>) -> TermEnd {
+        let Self { broker, consensus, .. } = self;
+        if broker.is_poisoned() || !consensus.is_leading() {
+            let end = if broker.is_poisoned() { TermEnd::Failed } else { TermEnd::Deposed };
+            let _ = broker.close().await;
+            return end;
+        }
+        if let Some(successor) = successor.filter(|_| consensus.is_stalled()) {
+            // Closing the broker may wait for the disk.
+            broker.end_sessions();
+            consensus.transfer(successor).await;
+            let _ = broker.close().await;
+            return TermEnd::HandedOver;
+        }
+        if broker.hand_over().await {
+            consensus.commit(Bytes::new()).await;
+        }
+        if let Some(successor) = successor {
+            consensus.transfer(successor).await;
+        }
+        TermEnd::HandedOver
+    }
+}
