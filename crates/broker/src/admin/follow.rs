@@ -9,6 +9,7 @@ use crate::error::Refused;
 use crate::message::dead_letter::QUEUE;
 use crate::message::destination::Destination;
 use crate::session::Session;
+use crate::sharding::admin::merged::Merged;
 use crate::stats::alarm::AlarmSet;
 use courant_engine::collections::OrderBy as _;
 use courant_engine::internal::DELAYED;
@@ -149,6 +150,14 @@ impl Session {
             parts.push((self.here(), self.locate_at(self.here(), id, only).await));
         }
         let (mut all, mut published_ms, now) = (MessageStatus::default(), 0, self.now());
+        // The error of a silent shard would close the connection, which does not depend on it.
+        let mut answered = Merged::whole(());
+        for (shard, part) in &parts {
+            if let Err(cause @ (Refusal::NoLeader | Refusal::LeaderChanged)) = part {
+                answered.note(*shard, *cause);
+            }
+        }
+        answered.complete()?;
         for (shard, part) in parts {
             let (part, time_ms) =
                 part?.map_err(|it| Refused::about(it, only.unwrap_or_default()))?;

@@ -3,6 +3,7 @@
 use super::lists::{list_fields, object_fields};
 use crate::admin::convert;
 use crate::admin::convert::fields::Record;
+use crate::delivery::link::REPEATS_MAX;
 use crate::error::Refused;
 use crate::session::Session;
 use crate::sharding::admin::merged::Merged;
@@ -15,14 +16,21 @@ crate::delivery::link::calls! {
     /// Runs a request. It and its answer are JSON.
     async fn execute_at(session, request: &str) -> Result<String, Refused> {
         let request = from_json(request)?;
-        let (is_repeated, mut twin) = (session.may_be_repeated(), twin_with_links(session)?);
-        let session = twin.as_mut().filter(|_| !is_nameless(&request)).unwrap_or(session);
-        let answer = if is_repeated {
-            execute_again(session, &request).await
-        } else {
-            session.execute(&request).await
-        };
-        to_json(&answer?)
+        let (mut is_repeated, mut repeats) = (session.may_be_repeated(), 0..REPEATS_MAX);
+        loop {
+            let mut twin = twin_with_links(session)?.filter(|_| !is_nameless(&request));
+            let runner = twin.as_mut().unwrap_or(session);
+            let answer = if is_repeated {
+                execute_again(runner, &request).await
+            } else {
+                runner.execute(&request).await
+            };
+            // The links of a twin do not survive a leader change on another shard.
+            is_repeated = answer.as_ref().is_err_and(|it| it.refusal == Refusal::LeaderChanged);
+            if !is_repeated || twin.is_none() || repeats.next().is_none() {
+                return to_json(&answer?);
+            }
+        }
     }
 
     pub(super) async fn list_fields_at(session, list: &str, part_bytes: usize)

@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// The longest wait for one shard's part of a merged result.
 const GATHER_TIME_MAX: Duration = Duration::from_secs(3);
+/// The most leader changes that one repeatable call survives.
+pub(crate) const REPEATS_MAX: usize = 4;
 
 /// The start of an encoded `Err`.
 const ERROR_PREFIX: &[u8] = b"\x81\xa3Err";
@@ -80,6 +82,22 @@ impl Partition {
     ) -> Result<R, Refusal> {
         let link = Link::open(self, shard, &Hello::internal(namespace), None);
         link.call(request).await
+    }
+
+    /// Like [`Self::call`], for a method that is safe to repeat. It continues at the next leader.
+    pub(crate) async fn call_repeatable<R: DeserializeOwned>(
+        &self,
+        shard: u16,
+        namespace: &str,
+        request: Request<R>,
+    ) -> Result<R, Refusal> {
+        for _ in 0..REPEATS_MAX {
+            match self.call(shard, namespace, request.clone()).await {
+                Err(Refusal::LeaderChanged) => {}
+                reply => return reply,
+            }
+        }
+        self.call(shard, namespace, request).await
     }
 
     /// Calls a method in parallel on those of `shards` that are not this one. A shard without a

@@ -154,7 +154,7 @@ impl Session {
         let Some(partition) = self.shard.partition.get() else { return Ok(()) };
         let namespace = &self.reporter.party.namespace;
         let probe = request::check_push_queue_at(queue);
-        let call = partition.call(partition.owner(namespace, queue), namespace, probe);
+        let call = partition.call_repeatable(partition.owner(namespace, queue), namespace, probe);
         tokio::time::timeout(PROBE_TIME_MAX, call).await.unwrap_or(Err(Refusal::NoLeader))?
     }
 }

@@ -67,11 +67,7 @@ impl Session {
         let namespace = self.reporter.party.namespace.clone();
         Box::pin(async move {
             let partition = partition.ok_or(Refusal::NotSupported)?;
-            match partition.call(shard, &namespace, request.clone()).await {
-                // All these methods can be repeated.
-                Err(Refusal::LeaderChanged) => partition.call(shard, &namespace, request).await,
-                reply => reply,
-            }
+            partition.call_repeatable(shard, &namespace, request).await
         })
     }
 

@@ -143,7 +143,8 @@ impl Session {
         // Without the lock, an older state could be written after a newer one.
         let _alone = shard.copying_policies.lock().await;
         let wanted = partition.first_policies(namespace.as_str()).await?;
-        let state = match partition.call(0, "/", request::namespace_at(namespace.as_str())).await {
+        let request = request::namespace_at(namespace.as_str());
+        let state = match partition.call_repeatable(0, "/", request).await {
             // An earlier release stores no state.
             Err(Refusal::NotSupported) => None,
             state => state?,
@@ -189,8 +190,8 @@ impl Partition {
     }
 
     async fn run_step(&self, shard: u16, namespace: &str, step: Step) -> Result<(), Refusal> {
-        let reply = tokio::time::timeout(STEP_TIME_MAX, self.call(shard, namespace, step)).await;
-        reply.map_err(|_| Refusal::NoLeader)??
+        let reply = self.call_repeatable(shard, namespace, step);
+        tokio::time::timeout(STEP_TIME_MAX, reply).await.map_err(|_| Refusal::NoLeader)??
     }
 
     /// Returns the policies that shard 0 has in a namespace.
@@ -199,7 +200,7 @@ impl Partition {
         loop {
             let after = all.last().map(|rule| (rule.is_operator, rule.name.as_str()));
             let request = request::policies_after_at(after);
-            let page = self.call(0, namespace, request).await??;
+            let page = self.call_repeatable(0, namespace, request).await??;
             let is_last = page.len() < PAGE_MAX;
             all.extend(page);
             if is_last {
