@@ -63,6 +63,8 @@ pub use admin::{
 };
 pub use broker::database::SqlOptions;
 pub use broker::{Broker, Opened, UserReport, copy};
+#[doc(hidden)]
+pub use clock::wall_ms;
 pub use clock::{EngineTime, Now, WallTime};
 pub use courant_engine::Since;
 pub use courant_engine::Topology;

@@ -1,8 +1,10 @@
 //! The only module of this crate that reads the clocks.
 
 use rustls::pki_types::UnixTime;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::time::Instant;
+
+pub(crate) use courant::wall_ms;
 
 pub(crate) fn now() -> Instant {
     Instant::now()
@@ -21,10 +23,4 @@ pub(crate) fn since(start: Instant) -> Duration {
 /// The time of day, by which certificates are valid.
 pub(crate) fn unix_now() -> UnixTime {
     UnixTime::now()
-}
-
-/// The same in milliseconds since 1970: what is left until a message expires is told by it.
-pub(crate) fn wall_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

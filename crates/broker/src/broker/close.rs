@@ -3,6 +3,7 @@
 use super::Broker;
 use crate::delivery::outbox::Outbox;
 use crate::error::CloseError;
+use crate::platform::tasks;
 use crate::shard::phase::Phase;
 use courant_engine::{Engine, Refusal};
 use courant_storage::{Purpose, Urgency};
@@ -147,7 +148,7 @@ impl Broker {
             inner.shard.store.close()
         };
         // The caller may be on another runtime, so `tasks::blocking` could wait forever.
-        match self.inner.runtime.spawn_blocking(close).await {
+        match tasks::start_blocking(&self.inner.runtime, close).await {
             Ok(closed) => Ok(closed?),
             Err(error) => std::panic::resume_unwind(error.into_panic()),
         }

@@ -22,11 +22,12 @@ pub use time::{EngineTime, Now, WallTime};
 
 use crate::platform;
 use courant_engine::partition::SHARDS_MAX;
+use courant_storage::platform::{Host, host, now, since};
 use courant_storage::{ClockReading, Disk, Store};
 use rustix::time::{ClockId, Timespec, clock_gettime};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// An apparent downtime longer than this means that the wall clock was or is wrong.
 const STOPPED_MS_MAX: u64 = 366 * 24 * 3_600_000;
@@ -53,7 +54,8 @@ impl Clocks {
     /// Returns the real clocks of this machine.
     #[cfg_attr(not(feature = "testing"), expect(unreachable_pub, reason = "tests use them"))]
     pub fn of_machine() -> Self {
-        Self { wall_ms, boot_ms, boot_id: platform::boot_id().unwrap_or(0) }
+        let boot_id = host().map_or_else(|| platform::boot_id().unwrap_or(0), Host::boot_id);
+        Self { wall_ms, boot_ms, boot_id }
     }
 
     fn read(&self) -> ClockReading {
@@ -62,13 +64,20 @@ impl Clocks {
     }
 }
 
+fn wall_time() -> Duration {
+    let real = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    host().map_or_else(real, Host::wall_time)
+}
+
 /// Returns the milliseconds since 1970.
-pub(crate) fn wall_ms() -> u64 {
-    let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(wall.as_millis()).unwrap_or(u64::MAX)
+pub fn wall_ms() -> u64 {
+    u64::try_from(wall_time().as_millis()).unwrap_or(u64::MAX)
 }
 
 fn boot_ms() -> u64 {
+    if let Some(host) = host() {
+        return u64::try_from(host.boot_time().as_millis()).unwrap_or(0);
+    }
     let Timespec { tv_sec, tv_nsec } = clock_gettime(platform::BOOT_CLOCK);
     u64::try_from(tv_sec.saturating_mul(1_000).saturating_add(tv_nsec / 1_000_000)).unwrap_or(0)
 }
@@ -305,28 +314,35 @@ pub(crate) struct Stopwatch(Instant);
 
 impl Stopwatch {
     pub(crate) fn start() -> Self {
-        Self(Instant::now())
+        Self(now())
+    }
+
+    /// Returns the time since the start.
+    pub(crate) fn passed(&self) -> Duration {
+        since(self.0)
     }
 
     /// Returns the microseconds since the start.
     pub(crate) fn passed_us(&self) -> u64 {
-        u64::try_from(self.0.elapsed().as_micros()).unwrap_or(u64::MAX)
+        u64::try_from(self.passed().as_micros()).unwrap_or(u64::MAX)
     }
 
     /// Milliseconds since the start.
     pub(crate) fn passed_ms(&self) -> u64 {
-        u64::try_from(self.0.elapsed().as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(self.passed().as_millis()).unwrap_or(u64::MAX)
     }
 }
 
 /// Returns the wall clock in nanoseconds since 1970, so that spans line up across machines.
 pub(crate) fn wall_ns() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
+    u64::try_from(wall_time().as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Returns the CPU time that all threads of this process have used, in microseconds.
 pub(crate) fn cpu_us() -> u64 {
+    if host().is_some() {
+        return 0;
+    }
     let spent = clock_gettime(ClockId::ProcessCPUTime);
     let us = spent.tv_sec.saturating_mul(1_000_000).saturating_add(spent.tv_nsec / 1000);
     u64::try_from(us).unwrap_or_default()

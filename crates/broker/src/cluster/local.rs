@@ -9,6 +9,7 @@ use crate::error::OpenError;
 use crate::limits::SHARD;
 use crate::log::snapshot::fetch;
 use crate::options::Options;
+use crate::platform::threads;
 use courant_storage::limits::{RESERVE_BYTES, RESERVE_BYTES_MIN, UPKEEP_BYTES_MAX};
 use courant_storage::{
     AppendError, Disk, LaneId, Listener, OpenBatch, Poison, Purpose, ReadError, Recovered, Store,
@@ -105,7 +106,7 @@ impl LocalWal {
     pub(super) fn sync(&self) -> Result<(), AppendError> {
         let ticket = loop {
             match self.wal.append(Urgency::Now, Purpose::Upkeep, &mut |_| {}) {
-                Err(AppendError::Full { .. }) => std::thread::sleep(POLL),
+                Err(AppendError::Full { .. }) => threads::sleep(POLL),
                 Err(AppendError::DiskFull) if self.wal.in_flight_bytes() == 0 => return Ok(()),
                 appended => break appended?,
             }
@@ -114,7 +115,7 @@ impl LocalWal {
             if let Some(cause) = self.failure() {
                 return Err(AppendError::Poisoned(cause.clone()));
             }
-            std::thread::sleep(POLL);
+            threads::sleep(POLL);
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ use crate::limits::SHARD;
 use crate::log::recovery::{self, Replay};
 use crate::log::snapshot;
 use crate::options::Options;
-use crate::platform::threads;
+use crate::platform::threads::{self, JoinHandle};
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
 use crate::sharding::partition::Partition;
@@ -28,7 +28,6 @@ use courant_engine::partition::Layout;
 use courant_storage::{AppendError, Disk, FORMAT_VERSION, LaneId, ReadError, Store};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// The difference from the leader's time above which a follower sets its clock.

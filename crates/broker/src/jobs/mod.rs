@@ -26,7 +26,7 @@ pub(crate) mod waiting;
 use crate::log::recovery::Replayed;
 use crate::memory::budget::Budget;
 use crate::options::Options;
-use crate::platform::threads;
+use crate::platform::threads::{self, JoinHandle, Thread};
 use crate::shard::Shard;
 use alarm_watch::Watch;
 use compaction::Upkeep;
@@ -38,7 +38,6 @@ use shutdown::Shutdown;
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
-use std::thread::{JoinHandle, Thread};
 use std::time::Duration;
 
 /// The interval between checks that the data directory still exists.

@@ -4,6 +4,7 @@
 //! that adds it to the new queues is applied. After a crash it is still there, and the same cause
 //! dead-letters it again. If the destination has no capacity, the message waits in its old queue.
 
+use crate::clock::Stopwatch;
 use crate::jobs::forward::{Forwarding, Moved};
 use crate::jobs::shutdown::Shutdown;
 use crate::jobs::waiting::{Group, PAUSE, Paused, Waiting};
@@ -23,7 +24,7 @@ use courant_engine::{
 };
 use courant_storage::{Purpose, ReadError, Urgency};
 use std::collections::HashSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The longest sleep while there is nothing to move.
 const IDLE: Duration = Duration::from_millis(500);
@@ -32,25 +33,25 @@ const WARN_EVERY: Duration = Duration::from_mins(1);
 
 /// The queues about which a warning was logged since a recent time.
 #[derive(Default)]
-struct Warnings(Option<(Instant, HashSet<QueueId>)>);
+struct Warnings(Option<(Stopwatch, HashSet<QueueId>)>);
 
 impl Warnings {
     fn is_due(&mut self, queue: QueueId) -> bool {
-        self.0.take_if(|(since, _)| since.elapsed() >= WARN_EVERY);
-        self.0.get_or_insert_with(|| (Instant::now(), HashSet::new())).1.insert(queue)
+        self.0.take_if(|(since, _)| since.passed() >= WARN_EVERY);
+        self.0.get_or_insert_with(|| (Stopwatch::start(), HashSet::new())).1.insert(queue)
     }
 }
 
 /// Moves dead letters until the shutdown.
 pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
-    let (mut waiting, mut tried) = (Waiting::default(), Instant::now());
+    let (mut waiting, mut tried) = (Waiting::default(), Stopwatch::start());
     let (mut is_behind, mut pause) = (true, PAUSE);
     let mut crossing = shard.partition.get().cloned().map(Crossing::new);
     let mut warnings = Warnings::default();
     while !shutdown.park(pause) {
         is_behind = is_behind && shard.find_dead();
         while !shutdown.is_requested() {
-            if tried.elapsed() >= PAUSE {
+            if tried.passed() >= PAUSE {
                 waiting.retry(&mut |it, paused| {
                     shard.try_move(it, paused, crossing.as_mut(), &mut warnings)
                 });
@@ -59,7 +60,7 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
                     let _ =
                         shard.update(|it| it.engine.note_waiting_dead_letters(queue, count, bytes));
                 }
-                tried = Instant::now();
+                tried = Stopwatch::start();
             }
             let mut dead = Vec::new();
             if let Some(crossing) = &mut crossing {

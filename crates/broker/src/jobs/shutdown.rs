@@ -1,6 +1,7 @@
 //! The signal that stops all background jobs.
 
-use std::sync::{Condvar, Mutex, PoisonError};
+use crate::platform::threads::{self, Condvar};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// A flag that is set once, and that jobs can wait for.
@@ -22,16 +23,15 @@ impl Shutdown {
 
     /// Waits until the timeout or the shutdown. Returns true if the job must stop.
     pub(crate) fn wait(&self, timeout: Duration) -> bool {
-        let flag = self.is_requested.lock().unwrap_or_else(PoisonError::into_inner);
-        let waited = self.changed.wait_timeout_while(flag, timeout, |is_requested| !*is_requested);
-        *waited.unwrap_or_else(PoisonError::into_inner).0
+        let waited = self.changed.wait_while(&self.is_requested, timeout, |it| !*it);
+        *waited.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Like [`Self::wait`], but a [`Wakeup`](crate::platform::threads::Wakeup) also ends the wait.
     pub(crate) fn park(&self, timeout: Duration) -> bool {
         // The job may have used up the unpark token of the shutdown in another wait.
         if !self.is_requested() {
-            std::thread::park_timeout(timeout);
+            threads::park_timeout(timeout);
         }
         self.is_requested()
     }

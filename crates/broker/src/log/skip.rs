@@ -7,6 +7,7 @@
 use crate::clock::Clocks;
 use crate::limits::SHARD;
 use crate::log::codec::{self, Form};
+use crate::platform::threads;
 use courant_engine::Record;
 use courant_engine::limits::SEQ_BLOCK;
 use courant_engine::partition::first_seq;
@@ -137,7 +138,7 @@ pub(crate) fn append(
             if let Some(cause) = failure.cause() {
                 return Err(io::Error::other(cause.to_string()));
             }
-            std::thread::sleep(POLL);
+            threads::sleep(POLL);
         }
         Ok(())
     });

@@ -8,6 +8,7 @@ pub(crate) mod pool;
 pub use pool::{Reservation, SMALL_BYTES_MAX, UserMemory};
 
 use crate::platform;
+use courant_storage::platform::{Host, host};
 
 /// The percentage of available memory that a broker may use before it blocks publishers. The rest
 /// is left for the page cache and for work that is already in progress.
@@ -18,7 +19,7 @@ pub const SHARE_PERCENT: u8 = 60;
 /// This is the lowest of the machine's memory, the cgroup limit and the process's resource limits.
 /// It is effectively unlimited if none is known.
 pub fn available_bytes() -> u64 {
-    platform::available_bytes()
+    host().map_or_else(platform::available_bytes, Host::available_bytes)
 }
 
 /// Returns a percentage of [`available_bytes`].
@@ -37,7 +38,7 @@ pub fn default_or_part(default_bytes: u64, part: u64) -> u64 {
 
 /// Returns the resident memory of this process in bytes, or `None` if it is unknown.
 pub fn resident_bytes() -> Option<u64> {
-    platform::resident_bytes()
+    host().map(Host::resident_bytes).or_else(platform::resident_bytes)
 }
 
 #[cfg(test)]

@@ -1,17 +1,10 @@
-//! Helpers that start named threads and wake them.
+//! Starts, blocks and wakes threads, which a simulator can run in turns.
 
 use std::sync::{Mutex, PoisonError};
-use std::thread::{JoinHandle, Thread};
 
-/// Starts a named thread.
-pub(crate) fn spawn<T: Send + 'static>(
-    name: &str,
-    run: impl FnOnce() -> T + Send + 'static,
-) -> std::io::Result<JoinHandle<T>> {
-    // With a box, the code that starts a thread is not compiled again for each closure.
-    let run: Box<dyn FnOnce() -> T + Send> = Box::new(run);
-    std::thread::Builder::new().name(name.to_owned()).spawn(run)
-}
+pub(crate) use courant_storage::platform::{
+    Condvar, JoinHandle, Thread, current, park_timeout, sleep, spawn,
+};
 
 /// Wakes a background job when there is work for it. Does nothing until a job is registered.
 #[derive(Debug, Default)]

@@ -37,7 +37,7 @@ use crate::memory::account::MemoryBounds;
 use crate::memory::pool::Pools;
 use crate::message::confirm::ConfirmLevel;
 use crate::options::quota::Limits;
-use crate::platform::threads::Wakeup;
+use crate::platform::threads::{self, Wakeup};
 use crate::push::registry::Registry;
 use crate::shard::extended::is_extended;
 use crate::shard::state::State;
@@ -314,7 +314,7 @@ impl Shard {
             if self.is_poisoned.load(Ordering::Acquire) {
                 return Err(Refusal::LogPoisoned);
             }
-            std::thread::sleep(std::time::Duration::from_micros(200));
+            threads::sleep(std::time::Duration::from_micros(200));
         }
         Ok(())
     }

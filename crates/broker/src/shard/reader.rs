@@ -9,13 +9,14 @@
 use crate::delivery::outbox::Outbox;
 use crate::log::codec;
 use crate::log::snapshot::{fetch, state_lane};
+use crate::platform::threads::Condvar;
 use crate::shard::Shard;
 use crate::stats::Stats;
 use courant_engine::{Delivery, Refusal, SessionId};
 use courant_storage::{Batch, FrameMeta, OpenBatch, ReadError, Seq};
-use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 const RUN_MAX: usize = 256;
 
@@ -44,10 +45,14 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
+    fn list(&self) -> MutexGuard<'_, List> {
+        self.list.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Adds a session to the list, or returns false if the reader has stopped. The caller must not
     /// add it twice.
     pub(crate) fn want(&self, outbox: &Arc<Outbox>) -> bool {
-        let mut list = self.list.lock();
+        let mut list = self.list();
         if !list.is_closed {
             list.outboxes.push_back(Arc::clone(outbox));
             self.changed.notify_one();
@@ -57,7 +62,7 @@ impl Reader {
 
     /// Requests a page of a long queue. May be called with the shard's lock held.
     pub(crate) fn want_page(&self, page: u64) {
-        let mut list = self.list.lock();
+        let mut list = self.list();
         if !list.is_closed && !list.pages.contains(&page) {
             list.pages.push_back(page);
             self.changed.notify_one();
@@ -66,7 +71,7 @@ impl Reader {
 
     /// Puts the reads that have failed back on the list.
     pub(crate) fn retry(&self) {
-        let list = &mut *self.list.lock();
+        let list = &mut *self.list();
         if !list.failed_pages.is_empty() || !list.failed_outboxes.is_empty() {
             list.pages.extend(list.failed_pages.drain(..));
             list.outboxes.extend(list.failed_outboxes.drain(..));
@@ -76,13 +81,13 @@ impl Reader {
 
     /// Ends the thread.
     pub(crate) fn close(&self) {
-        let mut list = self.list.lock();
+        let mut list = self.list();
         list.is_closed = true;
         self.changed.notify_all();
     }
 
     fn next(&self) -> Option<Work> {
-        let mut list = self.list.lock();
+        let mut list = self.list();
         loop {
             if list.is_closed {
                 let failed = list.failed_outboxes.pop();
@@ -95,7 +100,8 @@ impl Reader {
             if let Some(outbox) = list.outboxes.pop_front() {
                 return Some(Work::Bodies(outbox));
             }
-            self.changed.wait(&mut list);
+            let waited = self.changed.wait(&self.list, list, Duration::MAX);
+            list = waited.unwrap_or_else(PoisonError::into_inner);
         }
     }
 
@@ -134,7 +140,7 @@ impl Reader {
         if !is_open || has_failed && outbox.is_closed() {
             outbox.abandon();
         } else if again && has_failed {
-            self.list.lock().failed_outboxes.push(outbox);
+            self.list().failed_outboxes.push(outbox);
         } else if again && !self.want(&outbox) {
             outbox.abandon();
         }
@@ -145,7 +151,7 @@ impl Reader {
         if shard.watch_read(page, || Self::bring(shard, page)).is_err() {
             // Callers that wait for the page are not woken, so that they time out.
             if shard.lock().engine.cold(page).is_some() {
-                return self.list.lock().failed_pages.push(page);
+                return self.list().failed_pages.push(page);
             }
             let _ = shard.update(|state| state.engine.page_missed(page));
         } else {

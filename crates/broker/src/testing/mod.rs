@@ -5,6 +5,7 @@ mod fuzzing;
 mod gate;
 mod homes;
 mod listeners;
+mod residue;
 mod shards;
 
 use crate::broker::Broker;
@@ -23,10 +24,12 @@ pub fn record_kinds() -> Vec<&'static str> {
 }
 
 pub use crate::clock::Clocks;
+pub use courant_engine::bugs::Bug;
 pub use fuzzing::{apply_records, restore_root};
 pub use gate::Gate;
 pub use homes::{Handled, HomeChange, change_home, own_queue, stored_requests};
 pub use listeners::{applied, change_listeners, leave_copy, listeners};
+pub use residue::residue;
 pub use shards::{Network, shards};
 
 /// Replays the WAL on a disk and returns the hash of the durable state. This modifies the disk as

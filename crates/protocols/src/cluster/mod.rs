@@ -7,6 +7,8 @@
 //! This module is a part of the `courant` binary, and may change in any release.
 
 mod legacy;
+#[cfg(feature = "testing")]
+mod piped;
 
 use crate::amqp::AmqpOptions;
 use crate::clock::ahead;
@@ -35,6 +37,9 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
+
+#[cfg(feature = "testing")]
+pub use piped::PipedListeners;
 
 /// The time allowed for sending the error to a client that no leader has accepted.
 const REJECT_WITHIN: Duration = Duration::from_secs(2);
@@ -109,18 +114,26 @@ impl Listeners {
     }
 
     async fn listen(&self, protocol: Protocol, options: NativeOptions) -> io::Result<Listening> {
+        let address = options.address;
+        let listener = self.stream_listener(protocol, options).await?;
+        let listening = Listening::begin(Arc::clone(&listener) as Arc<dyn Serve>, address).await?;
+        self.streams.lock().push((listener, listening.local_addr().port()));
+        Ok(listening)
+    }
+
+    async fn stream_listener(
+        &self,
+        protocol: Protocol,
+        options: NativeOptions,
+    ) -> io::Result<Arc<StreamListener>> {
         let port = Port::new(&options, self.logins.has_credentials())?;
-        let (address, cluster, current) =
-            (options.address, Arc::clone(&self.cluster), Current::default());
+        let (cluster, current) = (Arc::clone(&self.cluster), Current::default());
         let mut home = None;
         if let Some(it) = &self.home {
             let adapter = protocol.adapter(port.clone(), it.broker().clone(), &options).await;
             home = Some((it.clone(), adapter));
         }
-        let listener = Arc::new(StreamListener { protocol, port, options, cluster, current, home });
-        let listening = Listening::begin(Arc::clone(&listener) as Arc<dyn Serve>, address).await?;
-        self.streams.lock().push((listener, listening.local_addr().port()));
-        Ok(listening)
+        Ok(Arc::new(StreamListener { protocol, port, options, cluster, current, home }))
     }
 
     /// Serves clients with the broker of a shard's new term.

@@ -239,6 +239,12 @@ impl Listening {
         Ok(Self { door, address })
     }
 
+    /// Creates a listener that has no socket.
+    #[cfg(feature = "testing")]
+    pub(crate) fn unbound(door: Arc<dyn Serve>) -> Self {
+        Self { door, address: SocketAddr::from(([127, 0, 0, 1], 0)) }
+    }
+
     /// What serves its connections.
     pub(crate) fn door(&self) -> Arc<dyn Serve> {
         Arc::clone(&self.door)

@@ -8,6 +8,7 @@ use super::source::Facts;
 use super::{FRAME_BYTES, Location, hash, not_opened, recover, text, unless_down};
 use crate::backup::DRILL_FILE;
 use crate::log::skip::Failure;
+use crate::platform::threads;
 use courant_storage::tables::{TableOptions, TableStore};
 use courant_storage::{
     AppendError, Check, Disk, Frame, FrameMeta, Listener, OpenBatch, Purpose, RealDisk, Seen,
@@ -111,7 +112,7 @@ impl Target {
     }
 
     fn pause(&self) -> Result<(), String> {
-        std::thread::sleep(POLL);
+        threads::sleep(POLL);
         self.failure.cause().map_or(Ok(()), |cause| Err(cause.to_string()))
     }
 

@@ -20,6 +20,7 @@ use crate::delivery::link::{Hello, decode};
 use crate::platform::tasks;
 use crate::shard::phase::Phase;
 use crate::sharding::partition::Tunnel;
+use courant_engine::bugs::Bug;
 use outlet::{LinkOutlet, Window, put_closed};
 use requests::Requests;
 use server::Server;
@@ -56,7 +57,8 @@ async fn serve(broker: Broker, mut requests: Requests, window: &Arc<Window>) -> 
         (session, connection) = broker.attach_link(&hello, outlet)?;
         // An ended broker has closed its links already. This one would read its old state for ever.
         let shard = broker.shard();
-        if shard.phase() == Phase::Ended { Err(shard.closing_error()) } else { Ok(session) }
+        let has_ended = shard.phase() == Phase::Ended && !Bug::EndedLeaderRunsOn.is_on();
+        if has_ended { Err(shard.closing_error()) } else { Ok(session) }
     });
     drop(broker);
     let report = |refusal: &_| window.writer.append(|out| put_closed(out, *refusal, false));

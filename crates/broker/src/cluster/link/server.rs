@@ -17,6 +17,7 @@ use crate::session::publish_mode::PublishMode;
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
 use bytes::Bytes;
+use courant_engine::bugs::Bug;
 use courant_engine::{HomeChange, Record, Refusal};
 use courant_storage::{Purpose, Ticket, Urgency};
 use std::sync::Arc;
@@ -79,7 +80,8 @@ impl Server {
         let Session { shard, resumable, id, .. } = &self.session;
         resumable.as_ref().filter(|_| shard.phase() > Phase::Serving).is_some_and(|it| {
             let engine = &shard.lock().engine;
-            engine.homes().contains_key(&it.home) && !engine.uses_memory_queue(*id)
+            let has_home = engine.homes().contains_key(&it.home) || Bug::HomeEndsInHandover.is_on();
+            has_home && !engine.uses_memory_queue(*id)
         })
     }
 

@@ -6,6 +6,7 @@
 
 use super::{Outbox, lock};
 use crate::delivery::body::Placed;
+use courant_engine::bugs::Bug;
 use courant_engine::{Handle, Lease};
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -62,7 +63,8 @@ impl Outbox {
     /// Returns true if a delivery was sent after all waiting publishes had arrived.
     #[doc(hidden)]
     pub fn is_later_delivery(&self, handle: Handle) -> bool {
-        lock(&self.ack_order().later).contains(&(handle.seq, handle.lease))
+        Bug::AckOvertakesOutput.is_on()
+            || lock(&self.ack_order().later).contains(&(handle.seq, handle.lease))
     }
 
     /// Sets whether an ack waits for a publish, whose confirm the client has thus not awaited.

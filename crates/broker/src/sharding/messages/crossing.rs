@@ -9,12 +9,14 @@
 //! shard, and each shard receives its messages in order. A full queue pauses only a *group*: the
 //! messages with the same source queue and routing key.
 
+use crate::clock::Stopwatch;
 use crate::clock::WallTime;
 use crate::delivery::link::{Hello, Link};
 use crate::jobs::forward::{Forwarding, Moved};
 use crate::jobs::waiting::PAUSE;
 use crate::message::dead_letter::Death;
 use crate::message::destination::name_of;
+use crate::platform::threads;
 use crate::shard::Shard;
 use crate::sharding::messages::parcel::{
     Arrival, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, CALL_TIME_MAX, Forwarded, Progress, may_pass,
@@ -28,7 +30,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::BuildHasher;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// A queue keeps its further dead letters while this many are on their way.
@@ -64,8 +66,8 @@ struct Lane {
     pending: BTreeMap<u64, (QueueId, u64)>,
     /// The groups that wait for capacity.
     paused: HashSet<u64>,
-    #[default(Instant::now())]
-    paused_at: Instant,
+    #[default(Stopwatch::start())]
+    paused_at: Stopwatch,
     /// Whether the last call left dead letters behind. The paused groups then wait until those
     /// have had their turn.
     is_cut: bool,
@@ -73,10 +75,10 @@ struct Lane {
     is_calling: bool,
     /// Whether a dead letter may be ready to be sent.
     has_news: bool,
-    #[default(Instant::now())]
-    used_at: Instant,
+    #[default(Stopwatch::start())]
+    used_at: Stopwatch,
     /// The time of the first of the calls that have failed in a row, and whether that was logged.
-    down: Option<(Instant, bool)>,
+    down: Option<(Stopwatch, bool)>,
 }
 
 /// The dead letters of this shard that wait for other shards.
@@ -89,7 +91,7 @@ pub(crate) struct Crossing {
     /// The source queues that may have a dead letter that all other shards have.
     changed: HashSet<QueueId>,
     /// The source queues that wait for capacity on this shard, and the time of their last attempt.
-    blocked: HashMap<QueueId, Instant>,
+    blocked: HashMap<QueueId, Stopwatch>,
     /// The tasks that wait for replies. Dropping this value cancels them.
     calls: JoinSet<()>,
     /// Holds at most one reply per lane.
@@ -194,9 +196,9 @@ impl Crossing {
                 self.send(shard, (key, lane), waiting);
             }
         }
-        lanes.retain(|_, lane| !lane.pending.is_empty() || lane.used_at.elapsed() < IDLE_TIME_MAX);
+        lanes.retain(|_, lane| !lane.pending.is_empty() || lane.used_at.passed() < IDLE_TIME_MAX);
         self.lanes = lanes;
-        let due = self.blocked.extract_if(|_, since| since.elapsed() >= PAUSE);
+        let due = self.blocked.extract_if(|_, since| since.passed() >= PAUSE);
         self.changed.extend(due.map(|(queue, _)| queue));
         for queue in std::mem::take(&mut self.changed) {
             self.finish_source(shard, queue, waiting);
@@ -205,7 +207,7 @@ impl Crossing {
 
     fn note_reply(&mut self, (key, sent, reply): Reply) {
         let Some(lane) = self.lanes.get_mut(&key) else { return };
-        (lane.is_calling, lane.has_news, lane.used_at) = (false, true, Instant::now());
+        (lane.is_calling, lane.has_news, lane.used_at) = (false, true, Stopwatch::start());
         let arrivals = match reply {
             Ok(arrivals) => arrivals,
             Err(refusal) => return lane.note_failure(key.0, refusal),
@@ -267,9 +269,8 @@ impl Crossing {
         let open = || Link::open(&self.partition, key.0, &Hello::internal(key.1.as_str()), None);
         let link = lane.link.take().filter(|link| !link.is_broken()).unwrap_or_else(open);
         let call = link.call(Forwarded::request(&batch.iter().collect::<Vec<_>>()));
-        (lane.link, lane.is_calling, lane.used_at) = (Some(link), true, Instant::now());
-        let (key, replies, mover) =
-            (key.clone(), Arc::clone(&self.replies), std::thread::current());
+        (lane.link, lane.is_calling, lane.used_at) = (Some(link), true, Stopwatch::start());
+        let (key, replies, mover) = (key.clone(), Arc::clone(&self.replies), threads::current());
         let task = async move {
             let reply = tokio::time::timeout(CALL_TIME_MAX, call).await;
             replies.lock().push((key, sent, reply.unwrap_or(Err(Refusal::NoLeader)).flatten()));
@@ -330,7 +331,7 @@ impl Crossing {
         if letters.is_empty() {
             self.sources.remove(&queue);
         } else if !paused.is_empty() {
-            self.blocked.insert(queue, Instant::now());
+            self.blocked.insert(queue, Stopwatch::start());
         }
     }
 }
@@ -397,10 +398,10 @@ impl Letter {
 impl Lane {
     /// Resumes the paused groups if that is due. Returns true if a call should be started.
     fn is_ready(&mut self) -> bool {
-        if self.is_calling || self.down.is_some() && self.used_at.elapsed() < PAUSE {
+        if self.is_calling || self.down.is_some() && self.used_at.passed() < PAUSE {
             return false;
         }
-        if !self.paused.is_empty() && !self.is_cut && self.paused_at.elapsed() >= PAUSE {
+        if !self.paused.is_empty() && !self.is_cut && self.paused_at.passed() >= PAUSE {
             self.paused.clear();
             self.has_news = true;
         }
@@ -409,15 +410,15 @@ impl Lane {
 
     fn pause(&mut self, group: u64) {
         if self.paused.is_empty() {
-            self.paused_at = Instant::now();
+            self.paused_at = Stopwatch::start();
         }
         self.paused.insert(group);
     }
 
     fn note_failure(&mut self, shard: u16, refusal: Refusal) {
         self.link = None;
-        let (since, is_logged) = self.down.get_or_insert((Instant::now(), false));
-        if since.elapsed() >= QUIET_TIME && !std::mem::replace(is_logged, true) {
+        let (since, is_logged) = self.down.get_or_insert((Stopwatch::start(), false));
+        if since.passed() >= QUIET_TIME && !std::mem::replace(is_logged, true) {
             tracing::warn!(
                 to_shard = shard,
                 reason = refusal.summary(),

@@ -6,6 +6,7 @@
 use crate::error::Refused;
 use crate::message::destination::{Destination, Target};
 use crate::message::envelope;
+use crate::platform::threads;
 use crate::schedule::{Definition, Missed, ScheduleChange, message_of, outgoing};
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
@@ -98,8 +99,9 @@ impl Session {
             let namespace = &self.reporter.party.namespace;
             let owner = owner_of(partition, namespace, address.destination());
             if owner != self.here() {
-                let call = partition.call(owner, namespace, request::probe_destination_at(address));
-                found = Box::pin(call).await.flatten();
+                let probe = request::probe_destination_at(address);
+                found =
+                    Box::pin(partition.call_repeatable(owner, namespace, probe)).await.flatten();
             }
         }
         found.map_err(|refusal| Refused::about(refusal, to.name()))
@@ -222,7 +224,7 @@ impl Runs {
         let new = || Arc::new(Semaphore::new(RUNS_PER_SHARD_MAX));
         let turns = Arc::clone(self.turns.entry(remote).or_insert_with(new));
         let (definition, finished) = (definition.clone(), Arc::clone(&self.finished));
-        let scheduler = std::thread::current();
+        let scheduler = threads::current();
         let task = async move {
             let _turn = turns.acquire().await;
             let running = session.session().run_due((&definition, template), run, &mut sent);

@@ -8,6 +8,7 @@ use crate::platform::tasks;
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::sharding::partition::Partition;
+use courant_engine::bugs::Bug;
 use courant_engine::{ExchangeId, ExchangePlace, Refusal, Topology};
 use std::sync::Arc;
 use tokio::time::{Duration, Instant, sleep, timeout};
@@ -56,6 +57,22 @@ impl Session {
         self.shard.routing.redeclared.lock().extend(original.map(|it| (it.id, Instant::now())));
         Ok(self.has_exchange(name))
     }
+
+    /// Deletes an unused exchange with [`Bug::DeletionsAwaitStoppedShard`].
+    async fn delete_without_turn(&mut self, name: &str, id: ExchangeId) -> Result<(), Refusal> {
+        let shard = Arc::clone(&self.shard);
+        let listeners = shard.lock().engine.recorded_listeners(self.id, name);
+        if listeners.iter().any(|it| !self.has_leader(it)) {
+            return Err(Refusal::NoLeader);
+        }
+        let alone = shard.lock_listeners().await?;
+        let is_same = shard.lock().engine.original(self.id, name)?.id == id;
+        if is_same && self.remove_listeners(name, true).await? {
+            self.change_one(Topology::DeleteExchange { name, if_unused: true }).await?;
+        }
+        drop(alone);
+        self.report_routes().await
+    }
 }
 
 crate::delivery::link::calls! {
@@ -64,6 +81,9 @@ crate::delivery::link::calls! {
         let shard = Arc::clone(&session.shard);
         let declared = || shard.routing.redeclared.lock().get(&id).copied();
         let seen = declared();
+        if Bug::DeletionsAwaitStoppedShard.is_on() {
+            return session.delete_without_turn(name, id).await;
+        }
         if seen.is_some() {
             sleep(REDECLARE_GRACE).await;
         }

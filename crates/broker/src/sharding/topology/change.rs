@@ -4,6 +4,7 @@ use crate::session::Session;
 use crate::sharding::partition::Boxed;
 use courant_engine::Topology::{Bind, DeclareExchange, DeclareNamespace, DeleteExchange, Unbind};
 use courant_engine::Topology::{ChangeQueue, DeclareQueue, DeclareQueueWith, DeleteQueue};
+use courant_engine::bugs::Bug;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::{BindTo, ExchangeExtras, Refusal, SentTopology, Topology};
 
@@ -23,6 +24,9 @@ crate::delivery::link::calls! {
         }
     }
 }
+
+/// The longest chain of auto-delete exchanges for whose deletion a request waits.
+const CASCADE_MAX: usize = 4;
 
 impl Session {
     /// Makes a change in a cluster with several shards. A binding belongs to its destination.
@@ -57,24 +61,45 @@ impl Session {
             }
             let routes_version = self.shard.routes.changes();
             let changed = self.change_here(request).await;
+            // A declaration or a bind removes no binding, so it need not wait for deletions.
+            let is_removal = !matches!(request, DeclareExchange(..) | Bind { .. });
+            if is_removal {
+                self.commit_ending_exchanges().await;
+            }
             self.report_routes().await?;
-            // A declaration or a bind removes no binding, so it need not wait.
-            if !matches!(request, DeclareExchange(..) | Bind { .. }) {
+            if is_removal {
                 self.await_deletions(routes_version).await;
             }
             changed
         })
     }
 
-    /// Waits until no node routes to the queues that have ended since the routes had `version`.
-    /// Otherwise, a hash exchange could choose such a queue for the client's next message.
+    /// Waits until the queues that have ended since the routes had `version` are gone on all nodes.
+    /// Otherwise, the client could still find such a queue, or a hash exchange could choose it.
     pub(crate) async fn report_ended_queues(&mut self, version: u64) {
-        if self.is_sharded() && !self.is_at_home() && self.shard.routes.changes() != version {
+        if Bug::CancelBeforeReport.is_on() {
+            return;
+        }
+        let is_leader = self.shard.is_replicated() || self.is_sharded() && !self.is_at_home();
+        if is_leader && self.shard.routes.changes() != version {
             // A queue keeps its bindings until its deletion is committed.
             let ticket = self.settles_queued().await;
             _ = self.outbox.committed(ticket).await;
+            self.commit_ending_exchanges().await;
             _ = self.shard.report_routes().await;
             self.await_deletions(version).await;
+        }
+    }
+
+    /// Waits for the deletion of this shard's auto-delete exchanges that have lost their last
+    /// binding, so that the next report includes it. Each deletion can leave another one unused.
+    async fn commit_ending_exchanges(&mut self) {
+        for _ in 0..CASCADE_MAX {
+            if !self.shard.lock().engine.has_ending_exchanges() {
+                return;
+            }
+            let ticket = self.settles_queued().await;
+            _ = self.outbox.committed(ticket).await;
         }
     }
 

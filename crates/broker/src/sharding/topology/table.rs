@@ -14,6 +14,7 @@ use crate::shard::phase::Phase;
 use crate::sharding::partition::Partition;
 use crate::sharding::topology::auto_delete::{REDECLARE_WINDOW, delete_if_unused};
 use crate::sharding::topology::lease::{Method, WAIT_MAX};
+use courant_engine::bugs::Bug;
 use courant_engine::partition::{SHARDS_MAX, ShardSet};
 use courant_engine::{ACCOUNTS_FORMAT, Account, Definition, Record, Refusal, RoutingChange};
 use std::collections::BTreeSet;
@@ -50,6 +51,9 @@ pub(crate) fn start(shard: &Arc<Shard>) {
 
 /// Returns the shard unless its broker has ended. The tasks must not hold it while they wait.
 pub(super) fn alive(shard: &Weak<Shard>) -> Option<Arc<Shard>> {
+    if Bug::EndedLeaderRunsOn.is_on() {
+        return shard.upgrade().filter(|it| !it.lock().is_closing);
+    }
     shard.upgrade().filter(|it| it.phase() != Phase::Ended)
 }
 
@@ -165,7 +169,8 @@ async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
             _ => Err(Refusal::NoLeader),
         };
         // After an unconfirmed report, the copy has only now become current, so compare again.
-        let has_more = is_unconfirmed || changes.is_some_and(|it| it.len() >= REPORT_MAX);
+        let has_more = is_unconfirmed && !Bug::UnconfirmedReport.is_on()
+            || changes.is_some_and(|it| it.len() >= REPORT_MAX);
         if stored.is_err_and(|it| it != Refusal::NotSupported) {
             alive(&weak)?.routing.is_unconfirmed.fetch_or(is_unconfirmed || may_send, Relaxed);
             sleep(RETRY).await;

@@ -13,6 +13,7 @@ use crate::stats::StatsSnapshot;
 use courant_engine::Refusal;
 use courant_engine::collections::OrderBy as _;
 use courant_engine::internal::is_internal;
+use courant_storage::platform::{Host, host};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -25,7 +26,10 @@ const INCOMPLETE: &str =
 const UNKNOWN_PROBLEM: &str = "a shard has a problem: check /readyz on each node";
 
 /// Tells the shards of one node apart from those of the others.
-static PROCESS: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0_u8));
+fn process_id() -> u64 {
+    static RANDOM: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0_u8));
+    host().map_or_else(|| *RANDOM, Host::process_id)
+}
 
 /// The messages in the queues of all namespaces, without the internal queues.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,7 +88,7 @@ impl Session {
     }
 
     pub(super) fn stats_part(&self) -> Result<StatsPart, Refusal> {
-        Ok((Box::new(self.stats()?), *PROCESS))
+        Ok((Box::new(self.stats()?), process_id()))
     }
 
     /// Returns an overview and up to `count` queues, highest first by the sort key.
