@@ -17,6 +17,7 @@ mod proto;
 mod rivals;
 mod sdk;
 mod side_build;
+mod sim;
 mod source;
 mod sql;
 mod steps;
@@ -63,6 +64,13 @@ enum Command {
     Counts(counts::CountsOptions),
     /// Run the fuzz targets, from the corpus in fuzz/corpus
     Fuzz(fuzz::FuzzOptions),
+    /// Run the broker and its cluster in virtual time, from a seed
+    #[command(disable_help_flag = true)]
+    Sim {
+        /// The options of the simulator, which `--help` lists, and `--release`
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Install other brokers, and measure them and the binary side by side
     Rivals(rivals::RivalsOptions),
     /// Make the Debian package, in target/debian
@@ -90,6 +98,7 @@ fn main() -> ExitCode {
         Command::Deny => deny::run().map(|outcome| outcome.print("deny")),
         Command::Counts(options) => counts::run(&options),
         Command::Fuzz(options) => fuzz::run(&options),
+        Command::Sim { arguments } => sim::run(&arguments),
         Command::Rivals(options) => rivals::run(&options),
         Command::Deb => debian::build(),
         Command::Static => musl::build(),

@@ -10,7 +10,7 @@ use anyhow::Result;
 use super::{containers, external, platforms, upgrade};
 use crate::process::{self, Outcome, passed};
 use crate::steps::{Lane, Step};
-use crate::{campaigns, clients, counts, dashboard, debian, fuzz, package, packages, sql};
+use crate::{campaigns, clients, counts, dashboard, debian, fuzz, package, packages, sim, sql};
 
 pub(crate) const LANES: &[Lane] = &[
     // `resuming` and `sql` are long, but mostly wait for elections and leases.
@@ -18,15 +18,14 @@ pub(crate) const LANES: &[Lane] = &[
         steps: &["resuming", "sql", "package", "fuzz", "arm64", "debian", "containers"],
         niceness: 4,
     },
-    Lane { steps: &["topologies"], niceness: 4 },
     // These steps only compute, so they use the CPU time that the others spend waiting.
     Lane { steps: &["macos", "doc", "counts", "builds"], niceness: 19 },
+    Lane { steps: &["sim", "sim-bugs"], niceness: 19 },
 ];
 
 const TEST: &[&str] = &["test", "--locked", "--workspace", "--no-fail-fast"];
 
-// The longest tests have steps of their own. These are parts of their names.
-const TOPOLOGIES: &[&str] = &["random_topologies_deliver_as_on_one_shard"];
+// The longest tests have a step of their own. These are parts of their names.
 const RESUMING: &[&str] = &[
     "cluster::resuming::amqp_clients_",
     "cluster::resuming::mqtt::messages_",
@@ -63,6 +62,8 @@ const OVERLAPPING: &[Step] = &[
             platforms::build_arm64(root).map(|_| Outcome::Passed)
         },
     },
+    Step { name: "sim", about: "new seeds in the simulator", run: |root| sim::soak(root, seed()) },
+    Step { name: "sim-bugs", about: "the simulator finds past bugs", run: sim::find_bugs },
     Step {
         name: "resuming",
         about: "clients that never reconnect while the leaders of 1 and 6 shards change",
@@ -88,12 +89,6 @@ const OVERLAPPING: &[Step] = &[
     // The mount namespaces of these two steps would keep the FUSE mounts of `external` busy.
     Step { name: "debian", about: "the Debian package on a fresh system", run: debian::check },
     Step { name: "containers", about: "the image, Compose file and chart", run: containers::check },
-    // `topologies` starts after `external`, whose 20 brokers would starve it.
-    Step {
-        name: "topologies",
-        about: "random topologies deliver on several shards as on one",
-        run: |root| named_tests(root, TOPOLOGIES),
-    },
     Step { name: "ansible", about: "users and permissions with Ansible", run: clients::ansible },
     Step { name: "dashboard", about: "every page in all four layouts", run: dashboard::soak },
     Step {
@@ -191,19 +186,24 @@ fn build_programs(root: &Path) -> Result<Outcome> {
     process::shipped_binary(root)?;
     process::run(process::cargo(root).args(TEST).arg("--no-run"))?;
     process::run(process::cargo(root).args(TEST).args(["--no-run", "--test", "external"]))?;
+    sim::release(root)?;
     process::test_binary(root, "courant")?;
     process::test_binary(root, "campaign").map(|_| Outcome::Passed)
 }
 
-/// Returns a Cargo command whose tests run at full size against the release binary.
-fn cargo_at_full_size(root: &Path) -> Result<Command> {
+/// Prints and returns the seed of this soak.
+fn seed() -> &'static str {
     static SEED: LazyLock<String> = LazyLock::new(|| {
         let new_seed = || (RandomState::new().hash_one(0) >> 16).to_string();
         std::env::var("SOAK_SEED").unwrap_or_else(|_| new_seed())
     });
-    let seed = SEED.as_str();
-    eprintln!("SOAK_SEED={seed}");
-    let mut cargo = process::cargo(root);
+    eprintln!("SOAK_SEED={}", *SEED);
+    &SEED
+}
+
+/// Returns a Cargo command whose tests run at full size against the release binary.
+fn cargo_at_full_size(root: &Path) -> Result<Command> {
+    let (mut cargo, seed) = (process::cargo(root), seed());
     cargo.env("SOAK_SEED", seed).env("PROPTEST_RNG_SEED", seed);
     // These runs check time limits, so a step runs only one test for each core.
     cargo.env("RUST_TEST_THREADS", std::thread::available_parallelism()?.to_string());
@@ -217,7 +217,7 @@ fn named_tests(root: &Path, names: &[&str]) -> Result<Outcome> {
 }
 
 fn other_tests(root: &Path) -> Result<Outcome> {
-    let skipped = RESUMING.iter().chain(TOPOLOGIES).flat_map(|name| ["--skip", name]);
+    let skipped = RESUMING.iter().flat_map(|name| ["--skip", name]);
     let mut cargo = cargo_at_full_size(root)?;
     process::run(cargo.args(TEST).args(["--", "--include-ignored"]).args(skipped)).map(passed)
 }

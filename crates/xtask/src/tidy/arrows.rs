@@ -22,7 +22,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("bench", &["load", "client", "wire", "broker", "engine"]),
     ("e2e", &["client", "wire", "faultfs", "sql"]),
     ("faultfs", &[]),
-    ("test-features", &["server", "load"]),
+    ("sim", &["protocols", "broker", "storage", "wire"]),
+    ("test-features", &["server", "protocols", "load"]),
     ("xtask", &[]),
 ];
 

@@ -4,6 +4,7 @@
 
 mod arrows;
 mod documents;
+mod hosted;
 mod imports;
 mod layers;
 mod lines;
@@ -70,6 +71,7 @@ fn check(root: &Path) -> Result<(Vec<Finding>, Vec<String>)> {
     findings.extend(layers::check(&tree.files, &tree.sources));
     findings.extend(sizes::check(&tree.files, &tree.sources));
     findings.extend(panics::check(&tree.sources));
+    findings.extend(hosted::check(&tree.sources));
     findings.extend(documents::check(&tree.files, &tree.documents));
     findings.extend(terms::check(&tree.documents, &tree.sources));
     findings.sort_by(|a, b| (&a.path, a.line, a.rule).cmp(&(&b.path, b.line, b.rule)));

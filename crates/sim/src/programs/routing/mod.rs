@@ -1,0 +1,274 @@
+//! Runs each step first on a standalone broker without faults, the *reference*, and then on the
+//! system under test. Their replies, deliveries, lists and final queues must be equal.
+//!
+//! If a fault leaves the outcome of a step unknown, the two may differ from then on. The program
+//! continues with new connections and names, and compares the old queues at the end, without the
+//! messages and the queues that this step has involved.
+
+mod script;
+mod side;
+
+pub(crate) use script::Script;
+
+use std::collections::BTreeSet;
+
+use super::Stage;
+use crate::client::{Client, Command, Endpoint, Operator, Protocol, check_patience, field};
+use crate::host::{now_ms, sleep_ms};
+use crate::plan::Feature;
+use crate::rules::{Exception, PATIENCE_MS, Rule};
+use crate::trace;
+use crate::world::World;
+use crate::world::faults::FaultKind;
+use script::Step;
+use side::{Interrupted, Received, Side};
+
+/// The longest time in which a broker deletes an unused exchange, even on a slow disk.
+const DELETION_MS_MAX: u64 = 3_000;
+
+/// The steps that have used one set of names.
+struct Round<'a> {
+    world: &'static World,
+    tested: Side<'a>,
+    reference: Side<'a>,
+    /// The bodies and the queues whose final state is unknown, without the tag.
+    uncertain: BTreeSet<String>,
+    has_auto_delete: bool,
+}
+
+/// Returns the names and the bodies in some text.
+fn words(text: &str) -> impl Iterator<Item = String> {
+    text.split([' ', ':', '"', ',']).filter(|it| !it.is_empty()).map(str::to_owned)
+}
+
+fn differ(what: &str, seen: &impl std::fmt::Debug, expected: &impl std::fmt::Debug) -> ! {
+    trace::fail(
+        Rule::Equality,
+        &format!("{what} gives {seen:?}, but a standalone broker gives {expected:?}"),
+    )
+}
+
+impl Round<'_> {
+    async fn step(&mut self, step: &Step) -> Result<(), Interrupted> {
+        let (start_ms, text) = (now_ms(), format!("{step:?}"));
+        self.has_auto_delete |= text.contains("auto_delete");
+        let mut involved: BTreeSet<_> = words(&text).collect();
+        let outcome = self.compare_replies(step, &mut involved).await;
+        // A consumer without acks loses the messages that are on their way when it is disconnected.
+        if text.contains("SUB queue:") {
+            self.uncertain.extend(words(&text));
+        }
+        let outcome = match outcome {
+            Ok(()) => self.compare_deliveries().await,
+            interrupted => interrupted,
+        };
+        if outcome.is_err() {
+            self.uncertain.extend(involved);
+        }
+        outcome?;
+        let is_removal =
+            ["UNSUB", "UNBIND", "DELETE", "Reconnect"].iter().any(|it| text.contains(it));
+        if is_removal
+            && self.has_auto_delete
+            && self.world.incidents.has_any_since(start_ms, FaultKind::ends_brokers)
+        {
+            let (seen, expected) = self.lists().await?;
+            if seen != expected && expected.iter().all(|it| seen.contains(it)) {
+                trace::excuse(Exception::AutoDeleteRemains);
+                return Err(Interrupted);
+            }
+        }
+        Ok(())
+    }
+
+    async fn compare_replies(
+        &mut self,
+        step: &Step,
+        involved: &mut BTreeSet<String>,
+    ) -> Result<(), Interrupted> {
+        let start_ms = now_ms();
+        let (seen, expected) = if let Step::Rebind { .. } = step {
+            self.rebind(step).await?
+        } else if let Step::List = step {
+            self.lists().await?
+        } else {
+            let expected = self.reference.run(step).await?;
+            involved.extend(expected.iter().flat_map(|it| words(it)));
+            let mut seen = self.tested.run(step).await?;
+            // Another client has deleted the queue, and the CANCEL is still on its way.
+            while seen == ["subscription-exists"] && seen != expected {
+                check_patience(self.world, start_ms, || format!("{step:?} finds a subscription"));
+                sleep_ms(100).await;
+                seen = self.tested.run(step).await?;
+            }
+            (seen, expected)
+        };
+        let only = |one: &[String], other: &[String]| -> Vec<_> {
+            one.iter().filter(|it| !other.contains(it)).cloned().collect()
+        };
+        if seen != expected {
+            if let Some(exception) = self.find_excuse(step, start_ms, &seen) {
+                trace::excuse(exception);
+                return Err(Interrupted);
+            }
+            let what = if let Step::Publish(_) = step {
+                "a batch".to_owned()
+            } else {
+                format!("{step:?}")
+            };
+            differ(&what, &only(&seen, &expected), &only(&expected, &seen));
+        }
+        if matches!(step, Step::Request(_, line) if Command(line).destination(0).0 == "policy") {
+            trace::reach(Feature::Policies);
+        }
+        Ok(())
+    }
+
+    /// Returns the exception that explains why a step has had another result than it should.
+    fn find_excuse(&self, step: &Step, start_ms: u64, seen: &[String]) -> Option<Exception> {
+        let had =
+            |counts: fn(FaultKind) -> bool| self.world.incidents.has_any_since(start_ms, counts);
+        match step {
+            Step::Drain(..) if had(|it| it == FaultKind::CleanStop) => {
+                Some(Exception::EmptyWhileStopping)
+            }
+            Step::Request(_, line)
+                if ["DELETE", "UNBIND"].contains(&Command(line).verb())
+                    && seen == ["OK"]
+                    && had(FaultKind::ends_brokers) =>
+            {
+                Some(Exception::RepeatedDeletionSucceeds)
+            }
+            _ => None,
+        }
+    }
+
+    /// Any broker lists an auto-delete exchange until its deletion has been written.
+    async fn lists(&mut self) -> Result<(Vec<String>, Vec<String>), Interrupted> {
+        let start_ms = now_ms();
+        loop {
+            let (seen, expected) =
+                (self.tested.run(&Step::List).await?, self.reference.run(&Step::List).await?);
+            if seen == expected || !self.has_auto_delete || now_ms() > start_ms + DELETION_MS_MAX {
+                return Ok((seen, expected));
+            }
+            sleep_ms(100).await;
+        }
+    }
+
+    /// The removal and the addition overlap. If the binding remains, the addition came last, and so
+    /// the message that follows it must have met the binding.
+    async fn rebind(&mut self, step: &Step) -> Result<(Vec<String>, Vec<String>), Interrupted> {
+        let Step::Rebind { by, binding, publish, .. } = step else { unreachable!("a rebind") };
+        let seen = self.tested.race(step).await?;
+        if seen[0] != "OK" {
+            return Err(Interrupted);
+        }
+        self.reference.run(&Step::Request(*by, format!("UNBIND {binding}"))).await?;
+        let (other, mut expected) = ((by + 1) % script::CLIENTS, Vec::new());
+        for line in [format!("BIND {binding}"), publish.clone()] {
+            expected.extend(self.reference.run(&Step::Request(other, line)).await?);
+        }
+        if self.tested.list(&["bindings"]).await? != self.reference.list(&["bindings"]).await? {
+            return Err(Interrupted);
+        }
+        Ok((seen, expected))
+    }
+
+    /// Waits until the subscriptions of both sides have received the same.
+    async fn compare_deliveries(&mut self) -> Result<(), Interrupted> {
+        let (start_ms, incidents) = (now_ms(), &self.world.incidents);
+        loop {
+            let (seen, expected) = (self.tested.collect()?, self.reference.collect()?);
+            // Live subscriptions can miss messages during a fault, but get none twice.
+            let may_miss = incidents.has_any_since(0, FaultKind::ends_brokers);
+            let is_equal = |key: &&String| {
+                let (seen, expected) = (seen.get(*key).into_iter().flatten(), expected.get(*key));
+                let mut rest = expected.into_iter().flatten();
+                if may_miss && key.starts_with("live") {
+                    return seen.into_iter().all(|body| rest.any(|it| it == body));
+                }
+                seen.eq(rest)
+            };
+            let Some(key) = seen.keys().chain(expected.keys()).find(|it| !is_equal(it)) else {
+                return Ok(());
+            };
+            if incidents.healed_at_ms().is_some_and(|it| now_ms() > it.max(start_ms) + PATIENCE_MS)
+            {
+                differ(&format!("the subscription {key}"), &seen.get(key), &expected.get(key));
+            }
+            sleep_ms(1 + (now_ms() - start_ms).min(100)).await;
+        }
+    }
+}
+
+/// Returns the messages in the durable queues with a tag, except for the uncertain ones.
+async fn contents(operator: &mut Operator, tag: &str, uncertain: &BTreeSet<String>) -> Received {
+    let mut all = Received::new();
+    for item in operator.require("LIST queues count:1000").await.items {
+        let name = field(&item, "queue").unwrap_or_default();
+        let is_durable = field(&item, "durable") != Some("no");
+        let is_own = name.split('/').any(|it| it.ends_with(&format!(".{tag}")));
+        if is_own
+            && is_durable
+            && !uncertain
+                .iter()
+                .any(|it| it.contains('@') && name.starts_with(&it.replace('@', tag)))
+        {
+            let messages = operator.list_messages(name).await;
+            messages
+                .iter()
+                .filter(|it| !uncertain.contains(&it.body))
+                .for_each(|it| side::note(&mut all, name, &it.body));
+        }
+    }
+    all
+}
+
+/// Creates the built-in exchanges, which otherwise exist only after an AMQP client has used them.
+pub(super) async fn prepare(world: &'static World) {
+    let mut client =
+        Client::connect(world, Endpoint { protocol: Protocol::Amqp, server: 0 }, "").await;
+    for name in ["amq.direct", "amq.topic"] {
+        let _ = client.request(&format!("DECLARE exchange:{name} passive:yes")).await;
+    }
+    let _ = client.quit().await;
+}
+
+pub(super) async fn run(stage: &Stage, reference: &'static World, number: usize, script: &Script) {
+    let (world, name) = (stage.world, format!("router{number}"));
+    let (mut steps, mut rounds) = (script.steps.iter().chain([&Step::List]).peekable(), Vec::new());
+    while steps.peek().is_some() {
+        let tag = format!("p{number}r{}_", rounds.len());
+        let mut round = Round {
+            world,
+            tested: Side::connect(world, script, &name, &tag).await,
+            reference: Side::connect(reference, script, "", &tag).await,
+            uncertain: BTreeSet::new(),
+            has_auto_delete: false,
+        };
+        for step in script.setup.iter().chain(steps.by_ref()) {
+            if round.step(step).await.is_err() {
+                trace::line(&name, "continues with new names, because an outcome is unknown");
+                break;
+            }
+        }
+        // A round that has not survived its setup also uses up a step, so that the program ends.
+        steps.next();
+        rounds.push((tag, round.uncertain, round.tested.endpoint().server));
+    }
+    stage.finish_steps().await;
+    let mut of_reference = Operator::new(reference, 0, "");
+    for (tag, uncertain, server) in rounds {
+        let expected = contents(&mut of_reference, &tag, &uncertain).await;
+        let seen = contents(&mut Operator::new(world, server, &name), &tag, &uncertain).await;
+        if let Some(key) =
+            seen.keys().chain(expected.keys()).find(|it| seen.get(*it) != expected.get(*it))
+        {
+            trace::fail(
+                Rule::Safety,
+                &format!("{key} holds {:?} instead of {:?}", seen.get(key), expected.get(key)),
+            );
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! A schedule that runs every second must publish one message for each second.
+
+use serde::{Deserialize, Serialize};
+
+use super::Stage;
+use crate::client::{Operator, field};
+use crate::host::{now_ms, sleep_ms};
+use crate::plan::{Draw, Feature};
+use crate::rules::Rule;
+use crate::trace;
+use crate::world::faults::FaultKind;
+
+/// How long the schedule runs after the faults, so that it makes up for the missed runs.
+const CATCH_UP_MS: u64 = 3_000;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Script {
+    schedule: String,
+    queue: String,
+    server: usize,
+}
+
+impl Script {
+    pub(super) fn draw(draw: &mut Draw) -> Self {
+        let (own, target) = (draw.shard(), draw.shard());
+        let (schedule, queue) =
+            (format!("{}/clock", draw.prefix(own)), format!("{}/ticks", draw.prefix(target)));
+        Self { schedule, queue, server: draw.server() }
+    }
+}
+
+pub(super) async fn run(stage: &Stage, Script { schedule, queue, server }: &Script) {
+    let mut operator = Operator::new(stage.world, *server, "scheduler");
+    operator.require(&format!("DECLARE queue:{queue}")).await;
+    let options = format!("cron:*%20*%20*%20*%20*%20* to:queue:{queue} body:tick missed:all");
+    operator.require(&format!("DECLARE schedule:{schedule} {options}")).await;
+    let start_ms = now_ms();
+    stage.finish_steps().await;
+    sleep_ms(CATCH_UP_MS).await;
+    let seconds = (now_ms() - start_ms) / 1000;
+    operator.request(&format!("DELETE schedule:{schedule}")).await;
+    let ticks = operator.list_messages(queue).await;
+    let due = |it: &crate::client::Delivery| field(&it.fields, "timestamp")?.parse::<u64>().ok();
+    let times: Vec<_> = ticks.iter().filter_map(due).collect();
+    let has_right_clock = !stage.world.incidents.has_any_since(0, |it| it == FaultKind::ClockStep);
+    let is_next =
+        |one: &u64, next: &u64| if has_right_clock { one + 1000 == *next } else { one < next };
+    if !times.is_sorted_by(is_next) || has_right_clock && (times.len() as u64) + 1 < seconds {
+        trace::fail(
+            Rule::Safety,
+            &format!("in {seconds} seconds, {schedule} has run for {times:?}"),
+        );
+    }
+    if !times.is_empty() {
+        trace::reach(Feature::Schedules);
+    }
+}

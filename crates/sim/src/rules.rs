@@ -1,0 +1,49 @@
+//! The rules that every run must keep, and the only list of their exceptions.
+
+use serde::{Deserialize, Serialize};
+
+/// A rule that always holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Rule {
+    /// A confirmed message is stored once and in order. Committed acks stay, repeats are flagged,
+    /// and replicas are equal.
+    Safety,
+    /// A message is queued, acked, or removed by a user's decision, and its status says so. An
+    /// acked job's outputs exist, and a healthy job is never dead-lettered.
+    Accounting,
+    /// The clients of a surviving node see what those of a standalone broker see.
+    Equality,
+    /// Requests are answered and queues drain once the faults are over. A stopped shard delays
+    /// unrelated requests only briefly.
+    Liveness,
+    /// Nothing remains of clients that have left.
+    Residue,
+    /// Nothing panics.
+    NoPanic,
+}
+
+/// The longest wait for a reply or an empty queue, once all faults have been healed.
+pub(crate) const PATIENCE_MS: u64 = 30_000;
+/// The longest delay of a request that does not need the shard that has stopped.
+pub(crate) const UNRELATED_MS_MAX: u64 = 6_000;
+
+/// A known difference from a standalone broker, which the checks excuse. This list may only shrink.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Exception {
+    /// A short break between two nodes closes the connections of the node that does not lead.
+    ShortBreakClosesConnections,
+    /// An auto-delete queue or exchange can remain if its last user leaves during a fault.
+    AutoDeleteRemains,
+    /// A purge that runs during a leader change also removes later messages.
+    PurgeRemovesLaterMessages,
+    /// A native transaction fails if its queues are on several shards.
+    CrossShardCommit,
+    /// A client that sends DISCONNECT during an election can have its will published.
+    WillAfterDisconnect,
+    /// A server that is stopping says that a queue is empty, although it has ready messages.
+    EmptyWhileStopping,
+    /// A deletion that runs during a leader change succeeds even if its target never existed.
+    RepeatedDeletionSucceeds,
+    /// The cancel of a message fails if it runs during a leader change, and closes its connection.
+    CancelFailsAtLeaderChange,
+}

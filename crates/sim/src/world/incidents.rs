@@ -1,0 +1,105 @@
+//! The history of faults and outages, which tells the checks what a client may have seen.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+
+use super::faults::FaultKind;
+use crate::host::now_ms;
+use crate::rules::Exception;
+use crate::trace;
+
+/// How long clients can notice a fault after the cluster has recovered. Leases last 2 seconds.
+const AFTERMATH_MS: u64 = 3_000;
+/// The time without a leader after which requests can fail. They wait 5 seconds.
+const OUTAGE_MS: u64 = 4_500;
+
+/// A fault, from its start until the system has recovered.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Incident {
+    pub(super) kind: FaultKind,
+    pub(super) server: usize,
+    pub(super) shard: u16,
+    pub(super) is_active: bool,
+    pub(super) recovered_at_ms: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Incidents {
+    pub(super) all: Mutex<Vec<Incident>>,
+    /// When each shard last had a leader.
+    led_at_ms: Mutex<BTreeMap<u16, u64>>,
+    /// The last time at which each shard had been without a leader for [`OUTAGE_MS`].
+    outages: Mutex<BTreeMap<u16, u64>>,
+    /// The last time at which the home of each node has lost a stream to a leader that runs on.
+    breaks: Mutex<BTreeMap<usize, u64>>,
+}
+
+impl Incidents {
+    pub(super) fn note_leader(&self, shard: u16, has_leader: bool) {
+        let mut led_at_ms = self.led_at_ms.lock();
+        let led_at_ms = led_at_ms.entry(shard).or_default();
+        if has_leader {
+            *led_at_ms = now_ms();
+        } else if now_ms() >= *led_at_ms + OUTAGE_MS {
+            self.outages.lock().insert(shard, now_ms());
+        }
+    }
+
+    pub(super) fn note_break(&self, server: usize) {
+        self.breaks.lock().insert(server, now_ms());
+    }
+
+    pub(super) fn has_active_fault(&self) -> bool {
+        self.all.lock().iter().any(|it| it.is_active)
+    }
+
+    /// Returns the faults that clients can have noticed since a time.
+    fn since(&self, ms: u64) -> Vec<Incident> {
+        let lasts = |it: &Incident| it.recovered_at_ms.is_none_or(|end| end + AFTERMATH_MS >= ms);
+        self.all.lock().iter().copied().filter(lasts).collect()
+    }
+
+    /// Returns true if a client can have noticed a fault of the given kinds since a time.
+    pub(crate) fn has_any_since(&self, ms: u64, counts: impl Fn(FaultKind) -> bool) -> bool {
+        self.since(ms).iter().any(|it| counts(it.kind))
+    }
+
+    /// Returns the time at which the last fault was over, or `None` during one.
+    pub(crate) fn healed_at_ms(&self) -> Option<u64> {
+        self.all.lock().iter().try_fold(0, |last, it| Some(it.recovered_at_ms?.max(last)))
+    }
+
+    /// Returns the shard, if stopping that one has been the only fault since a time.
+    pub(crate) fn only_stopped_shard_since(&self, ms: u64) -> Option<u16> {
+        let all = self.since(ms);
+        let shard = all.first()?.shard;
+        all.iter()
+            .all(|it| it.kind == FaultKind::StoppedShard && it.shard == shard)
+            .then_some(shard)
+    }
+
+    /// Returns true if the manual or an exception lets a server close a connection since a
+    /// time. The connection uses the shards for which `uses` is true.
+    pub(crate) fn may_disconnect(
+        &self,
+        server: usize,
+        ms: u64,
+        uses: impl Fn(u16) -> bool,
+    ) -> bool {
+        let recent = self.since(ms);
+        let is_down = |it: &Incident| it.server == server && it.kind.ends_process();
+        let is_outage = |(shard, at_ms): (&u16, &u64)| uses(*shard) && at_ms + AFTERMATH_MS >= ms;
+        if recent.iter().any(is_down) || self.outages.lock().iter().any(is_outage) {
+            return true;
+        }
+        let is_absent = |it: &Incident| it.server == server && it.kind.hides_node();
+        let broken_at_ms = self.breaks.lock().get(&server).copied();
+        let is_excused = recent.iter().any(is_absent)
+            || broken_at_ms.is_some_and(|it| it + OUTAGE_MS + AFTERMATH_MS >= ms);
+        if is_excused {
+            trace::excuse(Exception::ShortBreakClosesConnections);
+        }
+        is_excused
+    }
+}

@@ -1,0 +1,132 @@
+//! Connects the brokers of a node to the leaders of the shards, with the timers of the real nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use courant::cluster::{Boxed, ClusterClock, Shards, Tunnel};
+use courant::{Refusal, Refused};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::member::Member;
+use super::network::{CHUNKS, Path};
+use super::node::Node;
+use crate::host::sleep_ms;
+
+/// How long a link waits for a leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(25);
+/// How long the last responses of a former leader are still passed on.
+const GRACE_MS: u64 = 500;
+
+/// The party that needs a leader.
+#[derive(Clone, Copy)]
+enum Seeker {
+    Link,
+    Home,
+}
+
+impl Seeker {
+    /// Opens a stream on a member's own node, if its term has come far enough.
+    fn accept(self, member: &Member) -> Option<Tunnel> {
+        member.node.process.enter(|| match self {
+            Self::Home => member.homes.borrow().as_ref().map(courant::cluster::Homes::accept),
+            Self::Link => member.serving.borrow().as_ref().map(courant::Broker::accept_link),
+        })
+    }
+}
+
+/// The shards, as the brokers of one node see them.
+pub(super) struct Links(pub(super) &'static Node);
+
+impl Links {
+    async fn find(&self, shard: u16, seeker: Seeker) -> Result<Tunnel, Refused> {
+        let own = self.0.member(shard);
+        let search = async {
+            loop {
+                let mut leaders = own.known_leader.subscribe();
+                if let Some(tunnel) = seeker.accept(own) {
+                    return tunnel;
+                }
+                let leader = *leaders.borrow_and_update();
+                if let Some(leader) = leader.filter(|it| *it != self.0.index) {
+                    tokio::select! {
+                        Some(tunnel) = self.open(own, leader, seeker) => return tunnel,
+                        _ = leaders.changed() => continue,
+                        () = sleep_ms(GRACE_MS) => continue,
+                    }
+                }
+                let _ = timeout(RETRY, leaders.changed()).await;
+            }
+        };
+        timeout(LEADER_TIMEOUT, search).await.map_err(|_| Refusal::NoLeader.into())
+    }
+
+    /// Opens a stream to another node. Waits while that node is starting its term.
+    async fn open(&self, own: &'static Member, leader: usize, seeker: Seeker) -> Option<Tunnel> {
+        let world = self.0.world;
+        let connection = world.connection(self.0.index, leader);
+        let path = Path {
+            latency_ms_max: world.timing.latency_ms_max,
+            connection: Some(connection),
+            loses_responses: Some(&world.group(own.shard).loses_replies),
+            chunks: CHUNKS,
+        };
+        let (far, member) = loop {
+            path.travel().await;
+            let node = world.nodes().find(|it| it.index == leader && it.process.is_running());
+            let member = node.map(|it| it.member(own.shard));
+            if let Some(found) = member.and_then(|it| seeker.accept(it)).zip(member) {
+                break found;
+            }
+            sleep_ms(5).await;
+        };
+        let term = *member.leading.borrow();
+        let (broken, leaders) = (connection.broken(), own.known_leader.subscribe());
+        Some(path.extend(far, async move {
+            tokio::select! {
+            () = broken => {}
+            () = replaced(leaders, leader) => {} }
+            let runs_on = member.node.process.is_alive() && *member.leading.borrow() == term;
+            if runs_on && matches!(seeker, Seeker::Home) {
+                world.incidents.note_break(own.node.index);
+            }
+        }))
+    }
+}
+
+/// Waits until a node has not been the leader for a while. It may be paused, and close nothing.
+async fn replaced(mut leaders: watch::Receiver<Option<usize>>, leader: usize) {
+    loop {
+        drop(leaders.wait_for(|now| *now != Some(leader)).await);
+        sleep_ms(GRACE_MS).await;
+        if *leaders.borrow() != Some(leader) {
+            return;
+        }
+    }
+}
+
+impl Shards for Links {
+    fn connect(&self, shard: u16) -> Boxed<'_, Result<Tunnel, Refused>> {
+        Box::pin(self.find(shard, Seeker::Link))
+    }
+
+    fn connect_home(&self, shard: u16) -> Boxed<'_, Result<Tunnel, Refused>> {
+        Box::pin(self.find(shard, Seeker::Home))
+    }
+
+    fn has_leader(&self, shard: u16) -> bool {
+        let leader = *self.0.member(shard).known_leader.borrow();
+        let is_it =
+            |it: &Node| Some(it.index) == leader && it.member(shard).serving.borrow().is_some();
+        self.0.world.nodes().any(is_it)
+    }
+
+    fn clock(&self) -> Option<Arc<ClusterClock>> {
+        Some(Arc::clone(&self.0.clock))
+    }
+
+    fn node(&self) -> u64 {
+        self.0.process.id
+    }
+}
