@@ -242,13 +242,6 @@ impl Client {
         Ok(Self { session, line })
     }
 
-    /// A client of a cluster node's home.
-    pub(crate) async fn at(home: &courant::cluster::Home) -> Self {
-        let (line, user) = (Arc::<Line>::default(), Arc::new(Principal::unrestricted("test")));
-        let session = home.broker().admit("/", &user, Box::new(Tap(Arc::clone(&line)))).await;
-        Self { session: session.unwrap(), line }
-    }
-
     /// Subscribes and lets deliveries begin.
     pub(crate) async fn subscribe(&mut self, to: Subscribed<'_>, tag: Tag, credit: u32) {
         let options = SubscribeOptions { credit, ..SubscribeOptions::default() };

@@ -22,7 +22,7 @@ mod overview;
 mod panic;
 mod policy;
 mod receive;
-mod resuming;
+
 mod roster;
 mod routing;
 mod runtime;

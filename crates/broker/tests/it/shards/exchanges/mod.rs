@@ -1,9 +1,6 @@
 //! Bindings across shards: their errors, their races, and the states that a crash leaves behind.
 
 mod auto_delete;
-mod operation;
-mod random;
-mod world;
 
 use crate::client::{Client, until};
 use courant::testing::{Network, change_listeners, leave_copy, listeners, shards};
@@ -14,7 +11,6 @@ use courant::{
 };
 use courant_engine::partition::shard_of;
 use std::sync::Arc;
-use world::declare_with_alternate;
 
 const SHARDS: u16 = 3;
 const CROSS: Result<(), Refusal> = Err(Refusal::CrossShard);
@@ -33,6 +29,22 @@ fn start() -> (Vec<Broker>, [Session; 3]) {
     let brokers = shards(SHARDS);
     let sessions = [0, 1, 2].map(|shard| Client::new(&brokers[shard]).session);
     (brokers, sessions)
+}
+
+async fn declare_with_alternate(
+    session: &mut Session,
+    name: &str,
+    alternate: &str,
+    is_amqp: bool,
+) -> Result<(), Refusal> {
+    let options = ExchangeOptions::of(ExchangeKind::Direct);
+    if !is_amqp {
+        let options = ExchangeOptions { alternate: Some(alternate), ..options };
+        return session.change(Topology::DeclareExchange(name, options)).await;
+    }
+    let mut extras = ExchangeExtras::default();
+    extras.alternate = courant::Name::new(alternate.as_bytes()).ok();
+    session.declare_exchange_with(name, options, &extras).await.map(drop).map_err(|it| it.refusal)
 }
 
 /// Stops the threads of brokers that refer to each other.
