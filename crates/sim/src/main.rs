@@ -27,6 +27,9 @@ use courant::testing::Bug;
 use campaign::{Campaign, child, shrink};
 use plan::Plan;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Runs the broker and its cluster in virtual time, and checks the rules that must always hold
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask sim", after_help = "--release uses an optimized build.")]

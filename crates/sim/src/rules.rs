@@ -1,4 +1,7 @@
 //! The rules that every run must keep, and the only list of their exceptions.
+//!
+//! What the manual allows for any broker is part of a check, and not an exception. For example, a
+//! live subscription can miss messages during a fault.
 
 use serde::{Deserialize, Serialize};
 
@@ -34,8 +37,7 @@ pub(crate) enum Exception {
     ShortBreakClosesConnections,
     /// An auto-delete queue or exchange can remain if its last user leaves during a fault.
     AutoDeleteRemains,
-    /// A purge that runs during a leader change also removes later messages.
-    PurgeRemovesLaterMessages,
+
     /// A native transaction fails if its queues are on several shards.
     CrossShardCommit,
     /// A client that sends DISCONNECT during an election can have its will published.

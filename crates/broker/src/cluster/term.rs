@@ -20,8 +20,11 @@ pub trait Consensus: Send + Sync {
     /// Waits until [`Self::is_leading`] is false.
     fn deposed(&self) -> Boxed<'_, ()>;
 
+    /// Returns true if a proposal has failed, which stops the broker.
+    fn has_failed_proposal(&self) -> bool;
+
     /// Returns true if the process with this ID responds, and is not stopping.
-    fn is_running(&self, node: u64) -> bool;
+    fn is_running(&self, process: u64) -> bool;
 
     /// Returns true while this node's disk hangs.
     fn is_stalled(&self) -> bool;
@@ -58,7 +61,7 @@ pub enum TermEnd {
     HandedOver,
     /// The node has lost its majority.
     Deposed,
-    /// The broker has stopped, after a failed proposal or an internal error.
+    /// The broker has stopped after an internal error.
     Failed,
 }
 
@@ -104,13 +107,15 @@ impl Term<'_> {
         let homes = Homes::new(self.broker.clone());
         self.frontend.prepare(self.shard, &self.broker);
         self.homes.send_replace(Some(Arc::clone(&homes)));
-        homes.resume(&|node| self.consensus.is_running(node)).await;
+        homes.resume(&|process| self.consensus.is_running(process)).await;
     }
 
     async fn end(&self, successor: Option<u64>) -> TermEnd {
         let Self { broker, consensus, .. } = self;
         if broker.is_poisoned() || !consensus.is_leading() {
-            let end = if broker.is_poisoned() { TermEnd::Failed } else { TermEnd::Deposed };
+            // This precedes the close, which can also make a proposal fail.
+            let has_failed = broker.is_poisoned() && !consensus.has_failed_proposal();
+            let end = if has_failed { TermEnd::Failed } else { TermEnd::Deposed };
             let _ = broker.close().await;
             return end;
         }

@@ -140,7 +140,7 @@ calls! {
         let earlier;
         (session.buffers.outcome_log, earlier) = session.begin_outcome_log(1);
         let earlier = earlier.and_then(|it| Some(it.first()?.result));
-        let done = retained.publish_or_complete(session, message, retain, earlier).await;
+        let done = retained.publish_or_complete(session, message, retain, earlier, u64::MAX).await;
         session.forget_destinations();
         // The home finds the text of a denied message by itself.
         session.reporter.last.take();

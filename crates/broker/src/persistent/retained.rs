@@ -192,7 +192,19 @@ impl Retained {
         message: Outgoing<'_>,
         retain: Retain<'_>,
     ) -> Result<Result<(), Backpressure>, Refusal> {
-        self.publish_or_complete(session, message, retain, None).await
+        self.publish_as_of(session, message, retain, u64::MAX).await
+    }
+
+    /// Like [`Self::publish`], but keeps a retained message that is newer than `version`.
+    #[doc(hidden)]
+    pub async fn publish_as_of(
+        &self,
+        session: &mut Session,
+        message: Outgoing<'_>,
+        retain: Retain<'_>,
+        version: u64,
+    ) -> Result<Result<(), Backpressure>, Refusal> {
+        self.publish_or_complete(session, message, retain, None, version).await
     }
 
     /// Like [`Self::publish`]. A message that has an outcome from an earlier leader is only
@@ -203,6 +215,7 @@ impl Retained {
         message: Outgoing<'_>,
         retain: Retain<'_>,
         earlier: Option<Result<Published, Refusal>>,
+        mut version: u64,
     ) -> Result<Result<(), Backpressure>, Refusal> {
         let Writer { session: writer, replaced } = &mut *self.writer.lock().await;
         let (writer, is_deletion) = (writer.session(), message.payload.is_empty());
@@ -215,10 +228,7 @@ impl Retained {
         }
         if let Some(outcome) = earlier {
             session.buffers.outcomes = vec![outcome];
-            let version = self.topics.read().all.get(retain.topic).map(|it| it.version());
-            if outcome.ok().and_then(|it| it.id).is_some_and(|id| version > Some(id.seq)) {
-                return Ok(Ok(()));
-            }
+            version = outcome.ok().and_then(|it| it.id).map_or(version, |id| id.seq);
         } else {
             session.buffers.defers_sync = message.is_durable;
             let published = session.publish_mqtt(message);
@@ -231,7 +241,8 @@ impl Retained {
             Some(Err(Refusal::NoSuchExchange | Refusal::NoSuchTopic)) => true,
             _ => false,
         };
-        if !is_accepted {
+        let is_newer = |it: &Arc<RetainedMessage>| it.version() > version;
+        if !is_accepted || self.topics.read().all.get(retain.topic).is_some_and(is_newer) {
             return Ok(Ok(()));
         }
         let deadline_ms = retain.properties.deadline_ms;

@@ -28,6 +28,8 @@ struct List {
     failed_pages: Vec<u64>,
     failed_outboxes: Vec<Arc<Outbox>>,
     is_closed: bool,
+    /// Whether the thread waits for work.
+    is_awaited: bool,
 }
 
 enum Work {
@@ -55,7 +57,7 @@ impl Reader {
         let mut list = self.list();
         if !list.is_closed {
             list.outboxes.push_back(Arc::clone(outbox));
-            self.changed.notify_one();
+            self.wake(&mut list);
         }
         !list.is_closed
     }
@@ -65,7 +67,7 @@ impl Reader {
         let mut list = self.list();
         if !list.is_closed && !list.pages.contains(&page) {
             list.pages.push_back(page);
-            self.changed.notify_one();
+            self.wake(&mut list);
         }
     }
 
@@ -75,6 +77,13 @@ impl Reader {
         if !list.failed_pages.is_empty() || !list.failed_outboxes.is_empty() {
             list.pages.extend(list.failed_pages.drain(..));
             list.outboxes.extend(list.failed_outboxes.drain(..));
+            self.wake(list);
+        }
+    }
+
+    /// A notification is a system call, even if no thread waits for it.
+    fn wake(&self, list: &mut List) {
+        if std::mem::take(&mut list.is_awaited) {
             self.changed.notify_one();
         }
     }
@@ -100,6 +109,7 @@ impl Reader {
             if let Some(outbox) = list.outboxes.pop_front() {
                 return Some(Work::Bodies(outbox));
             }
+            list.is_awaited = true;
             let waited = self.changed.wait(&self.list, list, Duration::MAX);
             list = waited.unwrap_or_else(PoisonError::into_inner);
         }

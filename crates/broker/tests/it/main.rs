@@ -22,7 +22,6 @@ mod overview;
 mod panic;
 mod policy;
 mod receive;
-
 mod roster;
 mod routing;
 mod runtime;

@@ -126,7 +126,7 @@ impl Leader {
             if end != TermEnd::HandedOver {
                 tracing::warn!(shard = core.label(shard), "this node is no longer the leader");
             }
-            if end == TermEnd::Failed && !self.is_deposed.load(Ordering::Relaxed) {
+            if end == TermEnd::Failed {
                 let cause =
                     "the broker stopped after an internal error. See the log, and restart it";
                 return Err(ClusterError::failed(cause));
@@ -269,9 +269,13 @@ impl Consensus for Leader {
         Box::pin(async move { drop(leading.wait_for(|id| *id != Some(self.id)).await) })
     }
 
-    fn is_running(&self, run: u64) -> bool {
-        let Core { run: own, peers, .. } = &*self.core;
-        run == *own || peers.online().iter().any(|it| it.run == run && !it.is_stopping)
+    fn has_failed_proposal(&self) -> bool {
+        self.is_deposed.load(Ordering::Relaxed)
+    }
+
+    fn is_running(&self, process: u64) -> bool {
+        let Core { run, peers, .. } = &*self.core;
+        process == *run || peers.online().iter().any(|it| it.run == process && !it.is_stopping)
     }
 
     fn is_stalled(&self) -> bool {

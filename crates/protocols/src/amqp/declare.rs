@@ -102,9 +102,11 @@ pub(crate) async fn exchange(
     }
     match session.declare_exchange_with(name, options, &wanted).await {
         Ok(true) => connect_stand_in(session, name).await.map(|()| true),
-        Ok(false) => match extras_of(session, name).await.and_then(|it| difference(&wanted, &it)) {
-            Some(argument) => Err(inequivalent(argument, "exchange", name)),
-            None => Ok(false),
+        Ok(false) => match session.routed().probe_exchange(name).await {
+            Ok((there, _)) if there.durable.is_some() => difference(&wanted, &there)
+                .map_or(Ok(false), |it| Err(inequivalent(it, "exchange", name))),
+            Err(it @ (Refusal::NoLeader | Refusal::LeaderChanged)) => Err(Problem::about(it, name)),
+            _ => Ok(false),
         },
         Err(it) if matches!(it.refusal, Refusal::DeclaredOtherwise | Refusal::NoSuchExchange) => {
             let argument = match session.routed().exchange_difference(name, options).await {

@@ -229,8 +229,8 @@ impl Handler {
         // Queues have no retained message.
         let outcome = if publish.is_retained && !topic.starts_with(QUEUE) {
             let publish = Publish { topic, ..publish };
-            let outcome = match retained::publish(&self.door, &mut self.session, to, &publish).await
-            {
+            let published = retained::publish(&self.door, &mut self.session, to, &publish, None);
+            let outcome = match published.await {
                 Ok(outcome) => outcome,
                 Err(Refusal::DiskFull) => return Ok(Err(Wait::Pause)),
                 Err(refusal @ Refusal::QueueFull) => {

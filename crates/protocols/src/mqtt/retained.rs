@@ -18,12 +18,14 @@ use courant::convert::properties::properties_of;
 
 /// Publishes a message and retains it if it is accepted. Returns `None` under backpressure.
 ///
-/// With several shards, the caller has to do the others first, and then publish locally.
+/// With several shards, the caller has to do the others first, and then publish locally. A will
+/// has the `version` from when it became due, and does not replace a newer retained message.
 pub(super) async fn publish(
     door: &MqttDoor,
     session: &mut Session,
     to: DestinationId,
     publish: &Publish<'_>,
+    version: Option<u64>,
 ) -> Result<Option<Outcome>, Refusal> {
     let now = session.now();
     let (published, stored) =
@@ -35,7 +37,12 @@ pub(super) async fn publish(
         topic: publish.topic,
         properties: &properties_of(stored.as_ref(), &mut stored_headers, now),
     };
-    let _ = door.state.retain(session, message, retain).await?;
+    let _ = match version {
+        None => door.state.retain(session, message, retain).await?,
+        Some(it) => {
+            door.state.retained().await?.publish_as_of(session, message, retain, it).await?
+        }
+    };
     Ok(publish::final_outcomes(session).first().copied())
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use courant::mode::{PartialDelivery, PublishMode};
-use courant::persistent::{ClientIdGuard, LeftWill, Reconnect, StoredWill, WillDue, WillId};
+use courant::persistent::{LeftWill, Reconnect, StoredWill, WillDue, WillId};
 use courant::tasks;
 use courant::{
     Client, ConfirmLevel, DestinationId, EmbeddedSession, Outgoing, Principal, Published, Refusal,
@@ -17,7 +17,6 @@ use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::reply::Publication;
 use courant_wire::mqtt::{self, Publish, Version};
 use tokio::sync::SemaphorePermit;
-use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::handler::{Handler, PACKET_BYTES_MAX};
 use super::message::{PublishProperties, outgoing};
@@ -116,19 +115,25 @@ impl Will {
         }
     }
 
-    /// Tries once to publish the will, with the current permissions of its user.
+    /// Tries once to publish the will, with the current permissions of its user. The first attempt
+    /// sets `version` to that of the retained messages, and no attempt replaces a newer one.
     async fn publish(
         &self,
         door: &MqttDoor,
         principal: Option<&Arc<Principal>>,
         key: &[u8],
-        may_retain: bool,
+        version: &mut Option<u64>,
     ) -> Result<(), Refusal> {
         let Read::Packet(packet) = packet::read(&self.stored.packet, PACKET_BYTES_MAX) else {
             return Err(Refusal::BadFrame);
         };
-        let stored = Publish::read(&packet, Version::V5).map_err(|_| Refusal::BadFrame)?;
-        let publish = Publish { id: 0, is_retained: stored.is_retained && may_retain, ..stored };
+        let publish = Publish {
+            id: 0,
+            ..Publish::read(&packet, Version::V5).map_err(|_| Refusal::BadFrame)?
+        };
+        if publish.is_retained && version.is_none() {
+            *version = Some(door.state.retained().await?.version());
+        }
         let mut turn = door.will_turns.acquire().await.ok();
         let Some(mut session) = self.session(door, principal, publish.topic)? else {
             return Ok(());
@@ -152,7 +157,7 @@ impl Will {
         let outcome = if let Err(refusal) = elsewhere {
             Err(refusal)
         } else if publish.is_retained && is_for_topic {
-            let published = retained::publish(door, session, to, &publish).await;
+            let published = retained::publish(door, session, to, &publish, *version).await;
             published.and_then(|outcome| outcome.unwrap_or(Err(Refusal::TooManyInFlight)))
         } else {
             publish_plain(session, to, &publish, &mut turn).await
@@ -210,32 +215,52 @@ impl Will {
             Some(due) => due,
         };
         let (door, will) = (Arc::clone(door), Self { id: None, stored });
-        let mut client = Absence { reconnect: id_guard.leave_will(), has_ended: false };
-        let id_guard = (due.at_ms <= now_ms).then_some(id_guard);
+        let reconnect = (due.at_ms > now_ms).then(|| id_guard.leave_will());
+        let mut id_guard = reconnect.is_none().then_some(id_guard);
         tasks::spawn(async move {
-            let mut is_canceled = false;
-            if id_guard.is_none() {
+            let mut tries = TRIES_MAX;
+            if let Some(reconnect) = reconnect {
                 let delay = tokio::time::sleep(Duration::from_millis(due.at_ms - now_ms));
                 id = will.store_due(&door, id, due).await.unwrap_or(id);
                 tokio::select! {
-                    how = &mut client.reconnect => {
-                        is_canceled = due.is_outage || how == Ok(Reconnect::Resumed);
-                        client.has_ended = true;
+                    how = reconnect => if due.is_outage || how == Ok(Reconnect::Resumed) {
+                        tries = 0;
+                    },
+                    () = delay => {
+                        door.state.client_ids().forget_will(&will.stored.client_id);
                     }
-                    () = delay => {}
                     // The next leader or start recovers the will.
                     () = door.door.gate.stopped() => return,
                 }
             }
-            let is_done = is_canceled
-                || will.keep_trying(&door, principal.as_ref(), id_guard, &mut client).await;
             let client_id = &*will.stored.client_id;
-            if !client.has_ended() {
-                drop(client);
-                door.state.client_ids().forget_will(client_id);
+            // The shards that have accepted one attempt skip the later ones.
+            let key = RandomState::new().hash_one(client_id).to_le_bytes();
+            let mut version = None;
+            while tries > 0 {
+                let published = will.publish(&door, principal.as_ref(), &key, &mut version).await;
+                drop(id_guard.take());
+                tries -= 1;
+                match published {
+                    Ok(()) => break,
+                    Err(refusal) if refusal.is_shutdown() => return,
+                    Err(refusal) if refusal.retry() == Retry::Later && tries > 0 => {
+                        // The next leader or start recovers the will.
+                        if tokio::time::timeout(PAUSE, door.door.gate.stopped()).await.is_ok() {
+                            return;
+                        }
+                    }
+                    Err(refusal) => {
+                        let reason = refusal.explain("");
+                        return tracing::warn!(
+                            client_id,
+                            reason,
+                            "cannot publish a will; it will be retried at the next start"
+                        );
+                    }
+                }
             }
-            if is_done
-                && let Ok(wills) = door.state.wills().await
+            if let Ok(wills) = door.state.wills().await
                 && let Err(refusal) = wills.remove(id).await
                 && !refusal.is_shutdown()
             {
@@ -246,57 +271,6 @@ impl Will {
                 );
             }
         });
-    }
-
-    /// Publishes the will, and retries while the broker cannot accept it. Returns false if it has
-    /// to stay stored for the next leader or start.
-    async fn keep_trying(
-        &self,
-        door: &MqttDoor,
-        principal: Option<&Arc<Principal>>,
-        mut id_guard: Option<ClientIdGuard>,
-        client: &mut Absence,
-    ) -> bool {
-        let client_id = &*self.stored.client_id;
-        // The shards that have accepted one attempt skip the later ones.
-        let key = RandomState::new().hash_one(client_id).to_le_bytes();
-        for attempt in 1..=TRIES_MAX {
-            // A late will must not replace the retained message of its client's next connection.
-            let may_retain = attempt == 1 || !client.has_ended();
-            let published = self.publish(door, principal, &key, may_retain).await;
-            drop(id_guard.take());
-            match published {
-                Ok(()) => return true,
-                Err(refusal) if refusal.is_shutdown() => break,
-                Err(refusal) if refusal.retry() == Retry::Later && attempt < TRIES_MAX => {
-                    if tokio::time::timeout(PAUSE, door.door.gate.stopped()).await.is_ok() {
-                        break;
-                    }
-                }
-                Err(refusal) => {
-                    tracing::warn!(
-                        client_id,
-                        reason = refusal.explain(""),
-                        "cannot publish a will; it will be retried at the next start"
-                    );
-                    break;
-                }
-            }
-        }
-        false
-    }
-}
-
-/// The time until the client of a will connects again.
-struct Absence {
-    reconnect: oneshot::Receiver<Reconnect>,
-    has_ended: bool,
-}
-
-impl Absence {
-    fn has_ended(&mut self) -> bool {
-        self.has_ended = self.has_ended || self.reconnect.try_recv() != Err(TryRecvError::Empty);
-        self.has_ended
     }
 }
 

@@ -22,6 +22,7 @@ use crate::host::{now_ms, sleep_ms};
 use crate::rules::{Exception, Rule};
 use crate::trace;
 use crate::world::World;
+use crate::world::faults::FaultKind;
 use command::{Dialect, Exchanged};
 use socket::Socket;
 
@@ -140,8 +141,15 @@ impl Client {
             self.take_input(read)?;
         };
         self.note(format_args!("< {reply} (to {})", Command(&line).verb()));
+        let explains = |fault: FaultKind| {
+            if reply.is_alarm() {
+                fault.is_alarm()
+            } else {
+                fault.ends_brokers() || fault == FaultKind::SlowDisk
+            }
+        };
         if (reply.is_interrupted() || reply.is_alarm())
-            && !self.socket.world.incidents.has_any_since(start_ms, |_| true)
+            && !self.socket.world.incidents.has_any_since(start_ms, explains)
         {
             trace::fail(Rule::Equality, &format!("{line} has failed without a fault: {reply}"));
         }
@@ -182,6 +190,12 @@ impl Client {
     /// Returns the deliveries that have arrived, without waiting.
     pub(crate) fn take_received(&mut self) -> Vec<Delivery> {
         std::iter::from_fn(|| self.try_receive()).collect()
+    }
+
+    /// Returns true if the cluster may have ended the connection, even if the client cannot know yet.
+    pub(crate) fn may_be_lost(&self, since_ms: u64) -> bool {
+        let Socket { world, server, .. } = self.socket;
+        world.incidents.may_disconnect(server, since_ms, |it| self.shards >> it & 1 == 1)
     }
 
     /// Closes the connection cleanly.

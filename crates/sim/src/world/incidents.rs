@@ -14,6 +14,20 @@ const AFTERMATH_MS: u64 = 3_000;
 /// The time without a leader after which requests can fail. They wait 5 seconds.
 const OUTAGE_MS: u64 = 4_500;
 
+/// How long a new leader of shard 0 needs until it confirms changes of the routing table.
+const SETTLING_MS: u64 = 2_500;
+/// The time after which requests can also fail if no leader lasts for [`SETTLING_MS`].
+const UNREST_MS: u64 = 8_000;
+
+/// The last times at which a shard had a leader, had none, and had one that had settled.
+#[derive(Debug, Default)]
+#[expect(clippy::struct_field_names, reason = "names end with their unit")]
+struct Leadership {
+    led_at_ms: u64,
+    vacant_at_ms: u64,
+    settled_at_ms: u64,
+}
+
 /// A fault, from its start until the system has recovered.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Incident {
@@ -27,8 +41,7 @@ pub(super) struct Incident {
 #[derive(Debug, Default)]
 pub(crate) struct Incidents {
     pub(super) all: Mutex<Vec<Incident>>,
-    /// When each shard last had a leader.
-    led_at_ms: Mutex<BTreeMap<u16, u64>>,
+    leaderships: Mutex<BTreeMap<u16, Leadership>>,
     /// The last time at which each shard had been without a leader for [`OUTAGE_MS`].
     outages: Mutex<BTreeMap<u16, u64>>,
     /// The last time at which the home of each node has lost a stream to a leader that runs on.
@@ -37,12 +50,18 @@ pub(crate) struct Incidents {
 
 impl Incidents {
     pub(super) fn note_leader(&self, shard: u16, has_leader: bool) {
-        let mut led_at_ms = self.led_at_ms.lock();
-        let led_at_ms = led_at_ms.entry(shard).or_default();
+        let (mut leaderships, now) = (self.leaderships.lock(), now_ms());
+        let last = leaderships.entry(shard).or_default();
         if has_leader {
-            *led_at_ms = now_ms();
-        } else if now_ms() >= *led_at_ms + OUTAGE_MS {
-            self.outages.lock().insert(shard, now_ms());
+            last.led_at_ms = now;
+            if now >= last.vacant_at_ms + SETTLING_MS {
+                last.settled_at_ms = now;
+            }
+            return;
+        }
+        last.vacant_at_ms = now;
+        if now >= last.led_at_ms + OUTAGE_MS || now >= last.settled_at_ms + UNREST_MS {
+            self.outages.lock().insert(shard, now);
         }
     }
 

@@ -34,6 +34,8 @@ pub(super) struct Member {
     pub(super) successor: watch::Sender<Option<usize>>,
     pub(super) quorum_at_ms: AtomicU64,
     heard_at_ms: AtomicU64,
+    /// The last term in which a proposal has failed.
+    failed_term: AtomicU64,
     /// The number of entries that are known to be committed, and of those that have been applied.
     committed: watch::Sender<usize>,
     applied: AtomicUsize,
@@ -49,7 +51,7 @@ fn update<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
 impl Member {
     pub(super) fn new(node: &'static Node, shard: u16) -> Self {
         let (leading, known_leader, serving, homes, successor, committed) = Default::default();
-        let (quorum_at_ms, heard_at_ms, applied, replica, handle) = Default::default();
+        let (quorum_at_ms, heard_at_ms, failed_term, applied, replica, handle) = Default::default();
         Self {
             node,
             shard,
@@ -60,6 +62,7 @@ impl Member {
             successor,
             quorum_at_ms,
             heard_at_ms,
+            failed_term,
             committed,
             applied,
             replica,
@@ -184,8 +187,8 @@ impl Leader {
                 &node.process.name,
                 format_args!("ends term {term} of shard {shard}: {end:?}"),
             );
-            if end == TermEnd::Failed && self.is_leading() {
-                self.member.fail(&"the broker has stopped although its term continues");
+            if end == TermEnd::Failed {
+                self.member.fail(&"the broker has stopped after an internal error");
             }
         }
         self.member.reopen().await;
@@ -220,6 +223,10 @@ impl Consensus for Leader {
     fn deposed(&self) -> Boxed<'_, ()> {
         let mut leading = self.member.leading.subscribe();
         Box::pin(async move { drop(leading.wait_for(|it| *it != Some(self.term)).await) })
+    }
+
+    fn has_failed_proposal(&self) -> bool {
+        self.member.failed_term.load(Relaxed) == self.term
     }
 
     fn is_running(&self, process: u64) -> bool {
@@ -263,7 +270,11 @@ impl Consensus for Leader {
 
 impl Proposer for Leader {
     fn propose(&self, entry: Bytes) -> bool {
-        host::block_on(self.commit(entry))
+        let is_committed = host::block_on(self.commit(entry));
+        if !is_committed {
+            self.member.failed_term.store(self.term, Relaxed);
+        }
+        is_committed
     }
 }
 

@@ -97,6 +97,7 @@ impl World {
         let in_flight = state.in_flight.take().filter(|_| below(2) == 0);
         state.log.extend(in_flight);
         (state.term, state.leader, state.favorite) = (state.term + 1, Some(winner), None);
+        self.group(shard).loses_replies.store(false, Relaxed);
         winner.leading.send_replace(Some(state.term));
         let term = state.term;
         trace::line(&winner.node.process.name, format_args!("wins term {term} of shard {shard}"));

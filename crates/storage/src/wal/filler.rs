@@ -46,6 +46,7 @@ struct Shared {
     wake: Condvar,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 struct Progress {
     segment: Arc<Segment>,
     /// The log stands here in `segment`.
@@ -58,6 +59,8 @@ struct Progress {
     skips: u32,
     /// The thread waits for a full disk.
     pauses: bool,
+    /// Whether the thread waits for work.
+    is_awaited: bool,
     stopped: bool,
 }
 
@@ -87,6 +90,7 @@ impl Filler {
             fills: directory.options.fill_ahead_bytes > 0,
             skips: 0,
             pauses: false,
+            is_awaited: false,
             stopped: false,
         };
         let shared = Arc::new(Shared {
@@ -113,7 +117,9 @@ impl Filler {
         progress.written_bytes += added;
         progress.written_to = written_to;
         let begins_to_pause = self.shared.is_full() && !progress.pauses;
-        let wakes = begins_to_pause || self.shared.task(&progress).is_some();
+        // A notification is a system call, even if no thread waits for it.
+        let wakes =
+            progress.is_awaited && (begins_to_pause || self.shared.task(&progress).is_some());
         drop(progress);
         if wakes {
             self.shared.wake.notify_one();
@@ -146,10 +152,14 @@ impl Shared {
 
     fn wait<'a>(
         &'a self,
-        progress: MutexGuard<'a, Progress>,
+        mut progress: MutexGuard<'a, Progress>,
         timeout: Duration,
     ) -> MutexGuard<'a, Progress> {
-        self.wake.wait(&self.progress, progress, timeout).unwrap_or_else(PoisonError::into_inner)
+        progress.is_awaited = true;
+        let waited = self.wake.wait(&self.progress, progress, timeout);
+        progress = waited.unwrap_or_else(PoisonError::into_inner);
+        progress.is_awaited = false;
+        progress
     }
 
     fn run(&self) {

@@ -15,14 +15,19 @@ const SIMULATED: &[&str] = &[
 /// The platform modules themselves, and the code that the simulator does not run.
 const EXEMPT: &[&str] = &["/platform/", "/clock/", "/tables/", "/suite/", "/testing/"];
 
-const FORBIDDEN: &[(&str, &str)] = &[
-    ("SystemTime : : now", "the crate's clock module"),
-    ("std : : time : : Instant : : now", "`platform::now` of storage, or tokio's `Instant`"),
-    ("thread : : spawn", "`platform::spawn` of storage"),
-    ("thread : : Builder", "`platform::spawn` of storage"),
-    ("thread : : sleep", "`platform::sleep` of storage"),
-    ("tokio : : spawn", "the broker's `tasks::spawn`"),
-    ("spawn_blocking", "the broker's `tasks::start_blocking`"),
+const CLOCK: &str = "`platform::now` of storage, or tokio's `Instant`";
+
+/// Each row has a text, an import that the file must also have, and the replacement.
+const FORBIDDEN: &[(&str, [&str; 2], &str)] = &[
+    ("SystemTime::now", ["", ""], "the crate's clock module"),
+    ("std::time::Instant::now", ["", ""], CLOCK),
+    ("Instant::now", ["use std::time", "Instant"], CLOCK),
+    (".elapsed()", ["use std::time", "Instant"], CLOCK),
+    ("std::thread", ["", ""], "the module `platform` of storage"),
+    ("Condvar", ["use std::sync", "Condvar"], "`platform::Condvar` of storage"),
+    ("Condvar", ["use parking_lot", "Condvar"], "`platform::Condvar` of storage"),
+    ("tokio::spawn", ["", ""], "the broker's `tasks::spawn`"),
+    ("spawn_blocking", ["", ""], "the broker's `tasks::start_blocking`"),
 ];
 
 pub(super) fn check(sources: &[SourceFile]) -> Vec<Finding> {
@@ -33,12 +38,17 @@ pub(super) fn check(sources: &[SourceFile]) -> Vec<Finding> {
     };
     let mut findings = Vec::new();
     for source in sources.iter().filter(is_simulated) {
-        for (call, instead) in FORBIDDEN {
-            let tokens: Vec<_> = call.split(' ').collect();
-            for line in source.find(&tokens).filter(|line| !source.in_test(*line)) {
-                let call = tokens.concat();
+        let is_code = |(number, text): &(usize, &String)| {
+            !source.in_test(*number) && !text.trim_start().starts_with("//")
+        };
+        let code: Vec<_> = (1..).zip(&source.lines).filter(is_code).collect();
+        for (call, [start, name], instead) in FORBIDDEN {
+            if !code.iter().any(|(_, text)| text.starts_with(start) && text.contains(name)) {
+                continue;
+            }
+            for (line, _) in code.iter().filter(|(_, text)| text.contains(call)) {
                 let message = format!("the simulator cannot control `{call}`: use {instead}");
-                findings.push(Finding::new("hosted", &source.path, line, message));
+                findings.push(Finding::new("hosted", &source.path, *line, message));
             }
         }
     }
@@ -60,5 +70,8 @@ mod tests {
         assert_eq!(lines("crates/broker/src/jobs/a.rs", text), [2, 3]);
         assert!(lines("crates/broker/src/platform/a.rs", text).is_empty());
         assert!(lines("crates/server/src/a.rs", text).is_empty());
+        let timed = |module| format!("use {module}::time::Instant;\nfn f() {{ Instant::now(); }}");
+        assert_eq!(lines("crates/broker/src/a.rs", &timed("std")), [2]);
+        assert!(lines("crates/broker/src/a.rs", &timed("tokio")).is_empty());
     }
 }

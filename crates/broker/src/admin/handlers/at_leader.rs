@@ -3,7 +3,7 @@
 use super::lists::{list_fields, object_fields};
 use crate::admin::convert;
 use crate::admin::convert::fields::Record;
-use crate::delivery::link::REPEATS_MAX;
+use crate::clock::Stopwatch;
 use crate::error::Refused;
 use crate::session::Session;
 use crate::sharding::admin::merged::Merged;
@@ -11,25 +11,35 @@ use courant_engine::Refusal;
 use courant_wire::admin::{Answer, Collection, List, Page, Request};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+/// How long a request is repeated while the leaders of other shards change.
+const REPEAT_MS_MAX: u64 = 8_000;
+const REPEAT_PAUSE: Duration = Duration::from_millis(50);
 
 crate::delivery::link::calls! {
     /// Runs a request. It and its answer are JSON.
     async fn execute_at(session, request: &str) -> Result<String, Refused> {
         let request = from_json(request)?;
-        let (mut is_repeated, mut repeats) = (session.may_be_repeated(), 0..REPEATS_MAX);
+        let (mut is_repeated, started) = (session.may_be_repeated(), Stopwatch::start());
+        if is_repeated && !is_repeatable(&request)? {
+            return Err(Refusal::LeaderChanged.into());
+        }
+        let is_gone = |it: Refusal| is_removal(&request) && it.name().starts_with("no-such-");
         loop {
             let mut twin = twin_with_links(session)?.filter(|_| !is_nameless(&request));
-            let runner = twin.as_mut().unwrap_or(session);
-            let answer = if is_repeated {
-                execute_again(runner, &request).await
-            } else {
-                runner.execute(&request).await
-            };
-            // The links of a twin do not survive a leader change on another shard.
-            is_repeated = answer.as_ref().is_err_and(|it| it.refusal == Refusal::LeaderChanged);
-            if !is_repeated || twin.is_none() || repeats.next().is_none() {
-                return to_json(&answer?);
+            let answer = twin.as_mut().unwrap_or(session).execute(&request).await;
+            match answer.as_ref().map_err(|it| it.refusal) {
+                Err(it) if is_repeated && is_gone(it) => return to_json(&Answer::Done),
+                // The links of a twin do not survive a leader change on another shard.
+                Err(Refusal::LeaderChanged)
+                    if twin.is_some()
+                        && started.passed_ms() < REPEAT_MS_MAX
+                        && is_repeatable(&request)? => {}
+                _ => return to_json(&answer?),
             }
+            is_repeated = true;
+            tokio::time::sleep(REPEAT_PAUSE).await;
         }
     }
 
@@ -81,26 +91,29 @@ fn twin_with_links(session: &Session) -> Result<Option<Session>, Refusal> {
     session.is_sharded().then(|| session.detached()).transpose()
 }
 
-/// Runs a request that the previous leader may have run, unless a second run could do harm.
-async fn execute_again(session: &mut Session, request: &Request) -> Result<Answer, Refused> {
+/// Returns true if the request removes something, which a second run then does not find.
+fn is_removal(request: &Request) -> bool {
     use Request as R;
-    match request {
-        // A first queue would stay under a name that nobody knows, unless it ends with its owner.
-        R::DeclareQueue { name, settings }
-            if name.is_empty() && !convert::settings::read(settings)?.exclusive =>
-        {
-            Err(Refusal::LeaderChanged.into())
-        }
+    matches!(
+        request,
         R::Delete { .. }
-        | R::Unbind { .. }
-        | R::DeleteSchedule { .. }
-        | R::DeletePolicy { .. }
-        | R::DeleteUser { .. }
-        | R::DeleteToken { .. }
-        | R::DeleteRole { .. } => match session.execute(request).await {
-            Err(it) if it.refusal.name().starts_with("no-such-") => Ok(Answer::Done),
-            answer => answer,
-        },
+            | R::Unbind { .. }
+            | R::DeleteSchedule { .. }
+            | R::DeletePolicy { .. }
+            | R::DeleteUser { .. }
+            | R::DeleteToken { .. }
+            | R::DeleteRole { .. }
+    )
+}
+
+/// Returns true if a second run of the request can do no harm.
+fn is_repeatable(request: &Request) -> Result<bool, Refused> {
+    use Request as R;
+    Ok(match request {
+        // A first queue would stay under a name that nobody knows, unless it ends with its owner.
+        R::DeclareQueue { name, settings } if name.is_empty() => {
+            convert::settings::read(settings)?.exclusive
+        }
         R::DeclareQueue { .. }
         | R::ChangeQueue { .. }
         | R::DeclareTopic { .. }
@@ -123,13 +136,11 @@ async fn execute_again(session: &mut Session, request: &Request) -> Result<Answe
         | R::MessageStatus { .. }
         | R::Partial { .. }
         | R::ShowPush { .. }
-        | R::ListPushes { .. } => session.execute(request).await,
+        | R::ListPushes { .. } => true,
         // The first run may have created a token that nobody knows.
-        _ if super::users::serves(request) && !matches!(request, R::CreateToken(_)) => {
-            session.execute(request).await
-        }
-        _ => Err(Refusal::LeaderChanged.into()),
-    }
+        R::CreateToken(_) => false,
+        _ => is_removal(request) || super::users::serves(request),
+    })
 }
 
 pub(super) fn to_json(value: &impl Serialize) -> Result<String, Refused> {

@@ -80,8 +80,8 @@ impl Session {
         if Bug::CancelBeforeReport.is_on() {
             return;
         }
-        let is_leader = self.shard.is_replicated() || self.is_sharded() && !self.is_at_home();
-        if is_leader && self.shard.routes.changes() != version {
+        let serves_others = self.shard.is_replicated() || self.is_sharded() && !self.is_at_home();
+        if serves_others && self.shard.routes.changes() != version {
             // A queue keeps its bindings until its deletion is committed.
             let ticket = self.settles_queued().await;
             _ = self.outbox.committed(ticket).await;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::script::{Fate, Job, Script};
+use super::script::{ATTEMPTS, Fate, Job, Script};
 use crate::client::{Delivery, field};
 use crate::plan::Feature;
 use crate::rules::Rule;
@@ -236,7 +236,11 @@ impl Ledger {
             let has_reason = match cause.unwrap_or_default() {
                 "expired" | "overflow" => history.may_expire_or_overflow(script),
                 "rejected" => history.has(&[Response::Rejected]),
-                _ => history.job.fate != Fate::Succeeds || history.has(&[Response::Failed]),
+                // A broken connection can hide attempts.
+                _ => {
+                    (history.job.fate != Fate::Succeeds || history.has(&[Response::Failed]))
+                        && (history.attempts.len() >= ATTEMPTS || self.is_broken.contains(&true))
+                }
             };
             if !has_reason {
                 fail(

@@ -19,9 +19,9 @@ use super::Stage;
 use crate::client::{Client, Operator, check_patience};
 use crate::host::{below, now_ms, sleep_ms};
 use crate::plan::Feature;
-use crate::rules::{Exception, Rule};
+use crate::rules::{ Rule};
 use crate::trace;
-use crate::world::faults::FaultKind;
+
 use ledger::{Attempt, History, Ledger, Publish, Remains, Response};
 use script::{Job, Operation, Producer};
 
@@ -110,7 +110,8 @@ impl App<'_> {
     }
 
     async fn purge(&self, operator: &mut Operator) {
-        let start_ms = now_ms();
+        /// How long a request whose connection is lost can still take effect once its shard serves.
+        const LOST_REQUEST_MS: u64 = 5_000;
         {
             let ledger = &mut *self.ledger.borrow_mut();
             ledger.purges_until_ms = u64::MAX;
@@ -118,15 +119,12 @@ impl App<'_> {
                 |it: &&mut History| it.attempts.iter().all(|it| it.response != Response::Committed);
             ledger.jobs.iter_mut().filter(is_open).for_each(|it| it.may_be_canceled = true);
         }
-        // A purge whose outcome is unknown can still take effect later.
-        if operator.attempt(&format!("PURGE queue:{}", self.script.queue)).await.is_some() {
-            self.ledger.borrow_mut().purges_until_ms = now_ms();
+        let mut lateness_ms = 0;
+        if operator.attempt(&format!("PURGE queue:{}", self.script.queue)).await.is_none() {
+            operator.require(&format!("STATS queue:{}", self.script.queue)).await;
+            lateness_ms = LOST_REQUEST_MS;
         }
-        if self.stage.world.shards > 0
-            && self.stage.world.incidents.has_any_since(start_ms, FaultKind::ends_brokers)
-        {
-            trace::excuse(Exception::PurgeRemovesLaterMessages);
-        }
+        self.ledger.borrow_mut().purges_until_ms = now_ms() + lateness_ms;
     }
 
     async fn cancel(&self, operator: &mut Operator, age: usize) {

@@ -10,7 +10,7 @@ use crate::programs::List;
 use crate::world::faults::FaultKind;
 
 /// The lowest `max_attempts` that a queue or a policy sets. No job that succeeds fails this often.
-const ATTEMPTS: u32 = 4;
+pub(super) const ATTEMPTS: usize = 4;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Script {

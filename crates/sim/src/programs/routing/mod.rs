@@ -33,7 +33,10 @@ struct Round<'a> {
     reference: Side<'a>,
     /// The bodies and the queues whose final state is unknown, without the tag.
     uncertain: BTreeSet<String>,
-    has_auto_delete: bool,
+    /// The bodies that have been published during a fault, which live subscriptions can miss.
+    missable: BTreeSet<String>,
+    /// The names that have been declared as auto-delete.
+    auto_delete: BTreeSet<String>,
 }
 
 /// Returns the names and the bodies in some text.
@@ -51,7 +54,11 @@ fn differ(what: &str, seen: &impl std::fmt::Debug, expected: &impl std::fmt::Deb
 impl Round<'_> {
     async fn step(&mut self, step: &Step) -> Result<(), Interrupted> {
         let (start_ms, text) = (now_ms(), format!("{step:?}"));
-        self.has_auto_delete |= text.contains("auto_delete");
+        if let Step::Request(_, line) = step
+            && Command(line).is_set("auto_delete")
+        {
+            self.auto_delete.insert(Command(line).destination(0).1.replace('@', &self.tested.tag));
+        }
         let mut involved: BTreeSet<_> = words(&text).collect();
         let outcome = self.compare_replies(step, &mut involved).await;
         // A consumer without acks loses the messages that are on their way when it is disconnected.
@@ -59,7 +66,7 @@ impl Round<'_> {
             self.uncertain.extend(words(&text));
         }
         let outcome = match outcome {
-            Ok(()) => self.compare_deliveries().await,
+            Ok(()) => self.compare_deliveries(start_ms, &involved).await,
             interrupted => interrupted,
         };
         if outcome.is_err() {
@@ -69,11 +76,14 @@ impl Round<'_> {
         let is_removal =
             ["UNSUB", "UNBIND", "DELETE", "Reconnect"].iter().any(|it| text.contains(it));
         if is_removal
-            && self.has_auto_delete
+            && !self.auto_delete.is_empty()
             && self.world.incidents.has_any_since(start_ms, FaultKind::ends_brokers)
         {
             let (seen, expected) = self.lists().await?;
-            if seen != expected && expected.iter().all(|it| seen.contains(it)) {
+            let is_auto_delete =
+                |item: &String| words(item).any(|it| self.auto_delete.contains(&it));
+            let mut extra = seen.iter().filter(|it| !expected.contains(it)).peekable();
+            if extra.peek().is_some() && extra.all(is_auto_delete) {
                 trace::excuse(Exception::AutoDeleteRemains);
                 return Err(Interrupted);
             }
@@ -107,7 +117,10 @@ impl Round<'_> {
             one.iter().filter(|it| !other.contains(it)).cloned().collect()
         };
         if seen != expected {
-            if let Some(exception) = self.find_excuse(step, start_ms, &seen) {
+            if self.tested.may_have_lost_client(start_ms) {
+                return Err(Interrupted);
+            }
+            if let Some(exception) = self.find_excuse(step, start_ms, &seen, &expected) {
                 trace::excuse(exception);
                 return Err(Interrupted);
             }
@@ -125,16 +138,28 @@ impl Round<'_> {
     }
 
     /// Returns the exception that explains why a step has had another result than it should.
-    fn find_excuse(&self, step: &Step, start_ms: u64, seen: &[String]) -> Option<Exception> {
+    fn find_excuse(
+        &self,
+        step: &Step,
+        start_ms: u64,
+        seen: &[String],
+        expected: &[String],
+    ) -> Option<Exception> {
+        let is_start = |it: &String| {
+            expected.iter().any(|all| all.starts_with(it.trim_end_matches([']', ')'])))
+        };
         let had =
             |counts: fn(FaultKind) -> bool| self.world.incidents.has_any_since(start_ms, counts);
         match step {
-            Step::Drain(..) if had(|it| it == FaultKind::CleanStop) => {
+            Step::Drain(..)
+                if had(|it| it == FaultKind::CleanStop) && seen.iter().all(is_start) =>
+            {
                 Some(Exception::EmptyWhileStopping)
             }
             Step::Request(_, line)
                 if ["DELETE", "UNBIND"].contains(&Command(line).verb())
                     && seen == ["OK"]
+                    && expected[0].starts_with("no-such-")
                     && had(FaultKind::ends_brokers) =>
             {
                 Some(Exception::RepeatedDeletionSucceeds)
@@ -149,7 +174,10 @@ impl Round<'_> {
         loop {
             let (seen, expected) =
                 (self.tested.run(&Step::List).await?, self.reference.run(&Step::List).await?);
-            if seen == expected || !self.has_auto_delete || now_ms() > start_ms + DELETION_MS_MAX {
+            if seen == expected
+                || self.auto_delete.is_empty()
+                || now_ms() > start_ms + DELETION_MS_MAX
+            {
                 return Ok((seen, expected));
             }
             sleep_ms(100).await;
@@ -176,19 +204,23 @@ impl Round<'_> {
     }
 
     /// Waits until the subscriptions of both sides have received the same.
-    async fn compare_deliveries(&mut self) -> Result<(), Interrupted> {
-        let (start_ms, incidents) = (now_ms(), &self.world.incidents);
+    async fn compare_deliveries(
+        &mut self,
+        start_ms: u64,
+        involved: &BTreeSet<String>,
+    ) -> Result<(), Interrupted> {
+        let incidents = &self.world.incidents;
         loop {
+            if incidents.has_any_since(start_ms, FaultKind::ends_brokers) {
+                self.missable.extend(involved.iter().cloned());
+            }
             let (seen, expected) = (self.tested.collect()?, self.reference.collect()?);
-            // Live subscriptions can miss messages during a fault, but get none twice.
-            let may_miss = incidents.has_any_since(0, FaultKind::ends_brokers);
             let is_equal = |key: &&String| {
-                let (seen, expected) = (seen.get(*key).into_iter().flatten(), expected.get(*key));
-                let mut rest = expected.into_iter().flatten();
-                if may_miss && key.starts_with("live") {
-                    return seen.into_iter().all(|body| rest.any(|it| it == body));
-                }
-                seen.eq(rest)
+                let mut seen = seen.get(*key).into_iter().flatten().peekable();
+                let is_missable = |body| key.starts_with("live") && self.missable.contains(body);
+                let mut expected = expected.get(*key).into_iter().flatten();
+                expected.all(|it| seen.next_if_eq(&it).is_some() || is_missable(it))
+                    && seen.next().is_none()
             };
             let Some(key) = seen.keys().chain(expected.keys()).find(|it| !is_equal(it)) else {
                 return Ok(());
@@ -245,7 +277,8 @@ pub(super) async fn run(stage: &Stage, reference: &'static World, number: usize,
             tested: Side::connect(world, script, &name, &tag).await,
             reference: Side::connect(reference, script, "", &tag).await,
             uncertain: BTreeSet::new(),
-            has_auto_delete: false,
+            missable: BTreeSet::new(),
+            auto_delete: BTreeSet::new(),
         };
         for step in script.setup.iter().chain(steps.by_ref()) {
             if round.step(step).await.is_err() {
@@ -258,6 +291,8 @@ pub(super) async fn run(stage: &Stage, reference: &'static World, number: usize,
         rounds.push((tag, round.uncertain, round.tested.endpoint().server));
     }
     stage.finish_steps().await;
+    // A queue lists an acked message until its ack has been written.
+    sleep_ms(100).await;
     let mut of_reference = Operator::new(reference, 0, "");
     for (tag, uncertain, server) in rounds {
         let expected = contents(&mut of_reference, &tag, &uncertain).await;

@@ -2,6 +2,7 @@
 //!
 //! Every name ends in `@`, which the run replaces with a tag of its own.
 
+use courant::cluster::shard_of;
 use serde::{Deserialize, Serialize};
 
 use crate::client::Endpoint;
@@ -112,6 +113,7 @@ impl Script {
             kinds.extend(std::iter::repeat_n(kind, weight * factor));
         }
         kinds.push(Kind::Publish);
+        let owner_of_direct = shard_of("/", "amq.direct", draw.shards.max(1));
         let endpoints = [Endpoint::text(draw.server()), draw.endpoint(), draw.endpoint()];
         let (has_temporary_queues, count) = (draw.chance(50), draw.pick(&[60, 120, 200]));
         let (bindings, subscriptions, messages, steps) = Default::default();
@@ -135,7 +137,7 @@ impl Script {
         }
         Self {
             endpoints,
-            shards: shards.iter().fold(1, |bits, it| bits | 1 << it),
+            shards: shards.iter().fold(1 | 1 << owner_of_direct, |bits, it| bits | 1 << it),
             setup,
             steps: writer.steps,
         }

@@ -243,6 +243,11 @@ impl<'a> Side<'a> {
         if self.clients.iter().any(|it| it.is_lost) { Err(Interrupted) } else { Ok(&self.received) }
     }
 
+    /// Returns true if the queues and subscriptions of a client may have ended with its connection.
+    pub(super) fn may_have_lost_client(&self, since_ms: u64) -> bool {
+        self.clients.iter().any(|it| it.may_be_lost(since_ms))
+    }
+
     /// Returns an endpoint for the checks after the last step.
     pub(super) fn endpoint(&self) -> Endpoint {
         self.script.endpoints[0]
