@@ -17,7 +17,7 @@ mod proto;
 mod rivals;
 mod sdk;
 mod side_build;
-mod sim;
+
 mod source;
 mod sql;
 mod steps;
@@ -98,7 +98,7 @@ fn main() -> ExitCode {
         Command::Deny => deny::run().map(|outcome| outcome.print("deny")),
         Command::Counts(options) => counts::run(&options),
         Command::Fuzz(options) => fuzz::run(&options),
-        Command::Sim { arguments } => sim::run(&arguments),
+        Command::Sim { arguments } => checks::sim::run(&arguments),
         Command::Rivals(options) => rivals::run(&options),
         Command::Deb => debian::build(),
         Command::Static => musl::build(),

@@ -6,6 +6,7 @@ mod containers;
 pub(crate) mod external;
 pub(crate) mod lint;
 mod platforms;
+pub(crate) mod sim;
 pub(crate) mod soak;
 mod upgrade;
 pub(crate) mod webhooks;

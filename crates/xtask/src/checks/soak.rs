@@ -7,10 +7,10 @@ use std::sync::LazyLock;
 
 use anyhow::Result;
 
-use super::{containers, external, platforms, upgrade};
+use super::{containers, external, platforms, sim, upgrade};
 use crate::process::{self, Outcome, passed};
 use crate::steps::{Lane, Step};
-use crate::{campaigns, clients, counts, dashboard, debian, fuzz, package, packages, sim, sql};
+use crate::{campaigns, clients, counts, dashboard, debian, fuzz, package, packages, sql};
 
 pub(crate) const LANES: &[Lane] = &[
     // `resuming` and `sql` are long, but mostly wait for elections and leases.

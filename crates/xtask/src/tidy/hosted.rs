@@ -15,6 +15,7 @@ const SIMULATED: &[&str] = &[
 /// The platform modules themselves, and the code that the simulator does not run.
 const EXEMPT: &[&str] = &["/platform/", "/clock/", "/tables/", "/suite/", "/testing/"];
 
+const HARMLESS: &[&str] = &["thread::panicking", "thread::available_parallelism"];
 const CLOCK: &str = "`platform::now` of storage, or tokio's `Instant`";
 
 /// Each row has a text, an import that the file must also have, and the replacement.
@@ -39,7 +40,9 @@ pub(super) fn check(sources: &[SourceFile]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for source in sources.iter().filter(is_simulated) {
         let is_code = |(number, text): &(usize, &String)| {
-            !source.in_test(*number) && !text.trim_start().starts_with("//")
+            !source.in_test(*number)
+                && !text.trim_start().starts_with("//")
+                && !HARMLESS.iter().any(|it| text.contains(it))
         };
         let code: Vec<_> = (1..).zip(&source.lines).filter(is_code).collect();
         for (call, [start, name], instead) in FORBIDDEN {
