@@ -201,6 +201,13 @@ impl Ready {
         self.keys.entry(key).or_default().holder.get_or_insert(position);
     }
 
+    /// Like [`Self::hold_key`], for a delivery of an earlier leader. Of several, the last one holds
+    /// the key, because the others only wait for their acks to be sent again.
+    pub(crate) fn restore_key(&mut self, key: u64, position: Position) {
+        let holder = &mut self.keys.entry(key).or_default().holder;
+        *holder = Some(position).max(*holder);
+    }
+
     /// Who holds a key.
     pub(crate) fn holder(&self, key: u64) -> Option<Position> {
         self.keys.get(&key)?.holder

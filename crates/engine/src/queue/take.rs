@@ -136,7 +136,7 @@ impl Queue {
         if let Some(fair) = &mut self.fair {
             fair.reopen(has.key);
         } else if has.key != 0 {
-            self.ready.hold_key(has.key, position);
+            self.ready.restore_key(has.key, position);
         }
         let attempts = Attempts { deliveries: attempt.saturating_sub(1), ..past.attempts };
         Some(Taken { seq, position, size, attempts })
