@@ -124,7 +124,8 @@ impl Agenda {
     /// Reads the current definitions of these schedules.
     fn update(&mut self, shard: &Shard, keys: Vec<Key>) {
         for key in keys {
-            if let Some(next_ms) = self.known.remove(&key).and_then(|old| old.next_ms) {
+            let old = self.known.remove(&key);
+            if let Some(next_ms) = old.as_ref().and_then(|old| old.next_ms) {
                 self.next.remove(&(next_ms, key.clone()));
             }
             let schedule = {
@@ -133,7 +134,13 @@ impl Agenda {
                 state.engine.schedule(key.0, key.1.as_str()).cloned()
             };
             match schedule.as_ref().map(Known::new) {
-                Some(Some(one)) if !one.definition.paused => {
+                Some(Some(mut one)) if !one.definition.paused => {
+                    // A change does not know the runs that were not committed when it began. Only
+                    // a correction of the clock takes progress back.
+                    if let Some(old) = old.filter(|it| it.done_ms <= shard.clock.wall_ms()) {
+                        one.note_done(old.done_ms);
+                    }
+
                     self.known.insert(key.clone(), one);
                     self.plan(key);
                 }
