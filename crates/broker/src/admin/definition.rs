@@ -149,8 +149,12 @@ impl Session {
         label: &[u8],
     ) -> Result<(), Refused> {
         let (from, to, rule) = binding;
-        let before = self.labels_on_owner(binding).await?;
+        let mut before = self.labels_on_owner(binding).await?;
         self.admin(AdminRequest::Bind(from, to, rule.clone())).await?;
+        // Another client can have removed the binding and its labels in between.
+        if before.as_ref().is_some_and(|it| !it.is_empty()) {
+            before = self.labels_on_owner(binding).await?.filter(|it| !it.is_empty());
+        }
         let labels = before.as_deref().unwrap_or_default();
         // An existing binding keeps its note, or remains without one.
         let known = if before.is_some() { split_label(label).0 } else { label };

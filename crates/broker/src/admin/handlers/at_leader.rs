@@ -25,7 +25,10 @@ crate::delivery::link::calls! {
         if is_repeated && !is_repeatable(&request)? {
             return Err(Refusal::LeaderChanged.into());
         }
-        let is_gone = |it: Refusal| is_removal(&request) && it.name().starts_with("no-such-");
+        // A missing policy has no error of its own.
+        let is_gone = |it: Refusal| {
+            is_removal(&request) && (it.name().starts_with("no-such-") || it == Refusal::BadPolicy)
+        };
         loop {
             let mut twin = twin_with_links(session)?.filter(|_| !is_nameless(&request));
             let answer = twin.as_mut().unwrap_or(session).execute(&request).await;

@@ -21,6 +21,9 @@ const REDECLARE_GRACE: Duration = Duration::from_millis(400);
 /// How long a request waits for the deletion of the exchanges that its report has left unused.
 const DELETION_WAIT_MAX: Duration = REDECLARE_GRACE.saturating_add(Duration::from_millis(600));
 
+/// How long a deletion waits for a listener whose outage this node has not noticed yet.
+const LISTENER_WAIT_MAX: Duration = Duration::from_secs(4);
+
 /// Starts to delete an auto-delete exchange if it has lost its last binding on any shard.
 pub(super) fn delete_if_unused(shard: &Arc<Shard>, partition: Partition, place: ExchangePlace) {
     let Some((namespace, name)) = shard.lock().engine.routing_table().unused(place) else { return };
@@ -97,10 +100,15 @@ crate::delivery::link::calls! {
         if is_due && listeners.iter().any(|it| !session.has_leader(it)) {
             return Err(Refusal::NoLeader);
         }
-        if is_due && session.remove_listeners(name, true).await? {
+        let is_unused = is_due
+            && timeout(LISTENER_WAIT_MAX, session.remove_listeners(name, true))
+                .await
+                .unwrap_or(Err(Refusal::NoLeader))?;
+        let routes_version = shard.routes.changes();
+        if is_unused {
             session.change_one(Topology::DeleteExchange { name, if_unused: true }).await?;
         }
         drop(locks);
-        session.report_routes().await
+        session.report_removal(routes_version).await
     }
 }

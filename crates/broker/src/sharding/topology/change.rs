@@ -62,13 +62,10 @@ impl Session {
             let routes_version = self.shard.routes.changes();
             let changed = self.change_here(request).await;
             // A declaration or a bind removes no binding, so it need not wait for deletions.
-            let is_removal = !matches!(request, DeclareExchange(..) | Bind { .. });
-            if is_removal {
-                self.commit_ending_exchanges().await;
-            }
-            self.report_routes().await?;
-            if is_removal {
-                self.await_deletions(routes_version).await;
+            if matches!(request, DeclareExchange(..) | Bind { .. }) {
+                self.report_routes().await?;
+            } else {
+                self.report_removal(routes_version).await?;
             }
             changed
         })
@@ -85,10 +82,17 @@ impl Session {
             // A queue keeps its bindings until its deletion is committed.
             let ticket = self.settles_queued().await;
             _ = self.outbox.committed(ticket).await;
-            self.commit_ending_exchanges().await;
-            _ = self.shard.report_routes().await;
-            self.await_deletions(version).await;
+            _ = self.report_removal(version).await;
         }
+    }
+
+    /// Reports what has been removed since the routes had `version`, and waits for the end of the
+    /// auto-delete exchanges that this has left unused, on any shard.
+    pub(super) async fn report_removal(&mut self, version: u64) -> Result<(), Refusal> {
+        self.commit_ending_exchanges().await;
+        self.report_routes().await?;
+        self.await_deletions(version).await;
+        Ok(())
     }
 
     /// Waits for the deletion of this shard's auto-delete exchanges that have lost their last

@@ -37,7 +37,10 @@ impl Session {
             let Some(copy) = copy else { continue };
             match self.write_records(|engine, _| engine.admit_copy_binding(id, copy, binding)).await
             {
-                Err(Refusal::NoSuchExchange) => {}
+                // The missing exchange can also be the destination.
+                Err(Refusal::NoSuchExchange) => {
+                    self.shard.lock().engine.check_destination(id, binding.1)?;
+                }
                 done => return done.map(drop),
             }
         }
