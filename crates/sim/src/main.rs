@@ -99,7 +99,9 @@ fn main() -> Result<ExitCode> {
         });
     }
     if arguments.list_bugs {
-        Bug::ALL.iter().for_each(|bug| println!("{bug:?}"));
+        for bug in Bug::ALL {
+            println!("{bug:?}");
+        }
         return Ok(ExitCode::SUCCESS);
     }
     let read =
@@ -136,10 +138,8 @@ fn replay(mut plan: Plan, arguments: &Arguments) -> Result<bool> {
         } else {
             format!("3 nodes, {} shards", plan.shards)
         };
-        println!(
-            "The system: {system}. A client sends `>` and receives `<`.\n\nseconds  who          what"
-        );
-        println!("{}", run.trace.trim_end());
+        println!("The system: {system}. A client sends `>` and receives `<`.\n");
+        println!("seconds  who          what\n{}", run.trace.trim_end());
     }
     let verdict = run.outcome.violation.map_or("All rules have held".to_owned(), |(rule, text)| {
         format!("{rule:?} is broken: {text}")

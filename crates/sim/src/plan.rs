@@ -120,6 +120,13 @@ impl Draw {
         shard
     }
 
+    /// Like [`Self::shard`], but avoids one shard. There must be at least two.
+    pub(crate) fn shard_except(&mut self, avoided: u16) -> u16 {
+        let shard = self.pick(&(0..self.shards).filter(|it| *it != avoided).collect::<Vec<_>>());
+        self.used_shards.push(shard);
+        shard
+    }
+
     pub(crate) fn server(&mut self) -> usize {
         self.index(NODES)
     }

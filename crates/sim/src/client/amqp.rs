@@ -133,7 +133,7 @@ impl Amqp {
                 }
             }
             id::ACK | id::NACK => {
-                channel.confirm(arguments.number(8), arguments.number(1) & 1 == 1, id, out)
+                channel.confirm(arguments.number(8), arguments.number(1) & 1 == 1, id, out);
             }
             id::RETURN => channel.incoming = Some((id, delivery)),
             id::DELIVER | id::GET_OK => {
@@ -184,6 +184,12 @@ impl Channel {
     }
 }
 
+/// Closes the connection, and returns the channel of the response.
+fn quit(bytes: &mut Vec<u8>) -> u16 {
+    method::write(bytes, 0, id::CLOSE, |it| it.u16(200).short(b"").u16(0).u16(0));
+    0
+}
+
 impl Dialect for Amqp {
     fn encode(&mut self, id: Option<u64>, command: Command<'_>, out: &mut Exchanged) {
         let (bytes, latest, tag) = (&mut out.output, self.latest, command.option("sub_id"));
@@ -196,10 +202,8 @@ impl Dialect for Amqp {
                 self.channel(MAIN).waiting.pop_back();
                 Ok(MAIN)
             }
-            ("QUIT", _) => {
-                method::write(bytes, 0, id::CLOSE, |it| it.u16(200).short(b"").u16(0).u16(0));
-                Ok(0)
-            }
+            ("QUIT", _) => Ok(quit(bytes)),
+
             ("SUB", Some(_)) => Err(Reply::error("subscription-exists")),
             ("SUB", None) => Ok(self.subscribe(command, bytes)),
             ("UNSUB", None) => Err(Reply::error("no-such-subscription")),

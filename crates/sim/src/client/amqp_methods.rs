@@ -89,7 +89,7 @@ pub(super) fn change(out: &mut Vec<u8>, channel: u16, command: Command<'_>) {
             let flags = bits(&[set("passive"), true, set("auto_delete"), set("internal")]);
             let it = it.u16(0).short(name).short(kind.as_bytes()).u8(flags);
             it.table(|table| {
-                add_text(table, "alternate-exchange", command.option("alternate_name"))
+                add_text(table, "alternate-exchange", command.option("alternate_name"));
             })
         }),
         ("DELETE", _) => {
@@ -98,7 +98,7 @@ pub(super) fn change(out: &mut Vec<u8>, channel: u16, command: Command<'_>) {
             method::write(out, channel, id, |it| it.u16(0).short(name).u8(flags));
         }
         ("PURGE", _) => {
-            method::write(out, channel, MethodId(50, 30), |it| it.u16(0).short(name).u8(0))
+            method::write(out, channel, MethodId(50, 30), |it| it.u16(0).short(name).u8(0));
         }
         _ => bind(out, channel, command),
     }

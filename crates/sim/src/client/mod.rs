@@ -192,7 +192,7 @@ impl Client {
         std::iter::from_fn(|| self.try_receive()).collect()
     }
 
-    /// Returns true if the cluster may have ended the connection, even if the client cannot know yet.
+    /// Returns true if the cluster may have ended the connection, unnoticed by the client.
     pub(crate) fn may_be_lost(&self, since_ms: u64) -> bool {
         let Socket { world, server, .. } = self.socket;
         world.incidents.may_disconnect(server, since_ms, |it| self.shards >> it & 1 == 1)

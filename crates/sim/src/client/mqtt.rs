@@ -140,7 +140,7 @@ impl MqttClient {
         self.last_packet
     }
 
-    /// Publishes at `QoS` 1 or 2, and waits for PUBACK or PUBREC. Returns false after an error code.
+    /// Publishes at `QoS` 1 or 2, and waits for PUBACK or PUBREC. Returns false after an error.
     pub(crate) async fn publish(&mut self, message: &Message, id: u16) -> Result<bool, Lost> {
         let Message { topic, body, qos, is_retained, is_duplicate } = message;
         trace::line(
@@ -227,7 +227,7 @@ impl MqttClient {
                 self.send(0x70, &body[..2]);
             }
             PacketKind::Disconnect => {
-                trace::line(&self.id, format_args!("< DISCONNECT {:?}", body.first()))
+                trace::line(&self.id, format_args!("< DISCONNECT {:?}", body.first()));
             }
             _ => {}
         }

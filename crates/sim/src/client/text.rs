@@ -2,6 +2,7 @@
 
 use courant_wire::limits::Limits;
 use courant_wire::text::{self, DecodedReply, decode_reply};
+use serde_json::json;
 
 use super::command::{Command, Delivery, Dialect, Exchanged, Reply, field};
 use crate::host::now_ms;
@@ -21,9 +22,8 @@ impl Dialect for Text {
         let rest = &command.0[verb.len()..];
         let line = match verb {
             "CONNECT" => {
-                format!(
-                    "CONNECT{token} {{\"client_id\":\"{body}\",\"verbose\":false,\"idle_ms\":3600000}}\n"
-                )
+                let options = json!({ "client_id": body, "verbose": false, "idle_ms": 3_600_000 });
+                format!("CONNECT{token} {options}\n")
             }
             "ADMIN" => format!("ADMIN{token}{rest}\n"),
             "PUB" => {
@@ -66,9 +66,9 @@ impl Dialect for Text {
                 let delivery =
                     Delivery { subscription, handle, body, is_flagged, fields, at_ms: now_ms() };
                 if is_fetched {
-                    self.0.messages.push(delivery)
+                    self.0.messages.push(delivery);
                 } else {
-                    out.deliveries.push_back(delivery)
+                    out.deliveries.push_back(delivery);
                 }
             }
             text::Reply::Item { fields } => self.0.items.push(string(fields.raw())),

@@ -46,7 +46,9 @@ pub(super) fn spawn(name: &str, thread: Thread, run: Box<dyn FnOnce() + Send>) {
         turns.take_turn(context, &mut |context| {
             let (thread, waker) = (thread.clone(), context.waker().clone());
             *RUNNING.lock() = Some(Running { name, thread, waker });
-            coroutine.as_mut().map(|it| it.resume());
+            if let Some(coroutine) = coroutine.as_mut() {
+                coroutine.resume();
+            }
             *RUNNING.lock() = None;
         });
         SPARE.lock().extend(coroutine.take_if(|it| it.is_done()));

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Stage;
-use crate::client::{Client, Endpoint, Lost};
+use crate::client::{Client, Endpoint, Lost, Reply};
 use crate::host::{below, now_ms, sleep_ms};
 use crate::plan::Draw;
 use crate::rules::{Rule, UNRELATED_MS_MAX};
@@ -29,7 +29,7 @@ pub(crate) struct Script {
 impl Script {
     pub(super) fn draw(draw: &mut Draw) -> Self {
         let shard = draw.shard();
-        let shards = [draw.shard(), shard];
+        let shards = [draw.shard_except(shard), shard];
         Self {
             endpoint: draw.endpoint(),
             shard,
@@ -69,8 +69,8 @@ impl Script {
         ] {
             let start_ms = now_ms();
             let reply = client.request(&line).await;
-            let has_suffered = now_ms() > start_ms + UNRELATED_MS_MAX
-                || !reply.as_ref().is_ok_and(|it| it.is_ok());
+            let has_suffered =
+                now_ms() > start_ms + UNRELATED_MS_MAX || !reply.as_ref().is_ok_and(Reply::is_ok);
             let stopped = world.incidents.only_stopped_shard_since(start_ms);
             if let Some(shard) = stopped.filter(|it| has_suffered && ![0, self.shard].contains(it))
             {

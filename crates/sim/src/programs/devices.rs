@@ -282,12 +282,16 @@ pub(super) async fn run(stage: &Stage, script: &Script) {
         }
         let _ = tokio::time::timeout(std::time::Duration::from_secs(1), listen(&mut monitor)).await;
     }
-    devices.iter().for_each(|it| it.check(monitor.inbox.make_contiguous()));
+    for device in &devices {
+        device.check(monitor.inbox.make_contiguous());
+    }
     if script.retains {
         check_retained(stage, &devices).await;
     }
     monitor.disconnect();
-    devices.iter_mut().for_each(|it| it.client.disconnect());
+    for device in &mut devices {
+        device.client.disconnect();
+    }
 }
 
 async fn check_retained(stage: &Stage, devices: &[Running<'_>]) {

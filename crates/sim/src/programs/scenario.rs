@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `shards 2` | The number of shards. The default is 1, and 0 is a standalone broker |
 //! | `a connects text 1` | The client `a` connects to a node, with `text` or `amqp` |
-//! | `a > COMMAND` | It sends a command, which must succeed. `$x` is the handle of the message `x` |
+//! | `a > COMMAND` | It sends a command, which must succeed. `$x` is the handle of message `x` |
 //! | `a > COMMAND < WORDS` | The reply must contain these words, and none that starts with `!` |
 //! | `a repeats COMMAND < WORDS` | It repeats the command until the reply matches |
 //! | `a < WORDS` | The next delivery or notice must match. `nothing` means that none arrives |

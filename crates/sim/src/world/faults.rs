@@ -9,7 +9,7 @@ use super::World;
 use super::incidents::Incident;
 use super::network::sent_chunks;
 use super::raft::LEASE_MS;
-use crate::host::{MEMORY_BYTES, below, now_ms, sleep_ms};
+use crate::host::{MEMORY_BYTES, Process, below, now_ms, sleep_ms};
 use crate::trace;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -190,7 +190,7 @@ impl World {
             FaultKind::Crash | FaultKind::PowerCut => self.kill(index, kind == FaultKind::PowerCut),
             FaultKind::CleanStop => {
                 server.running.lock().as_ref().map(|it| it.stop.send_replace(true));
-                futures_util::future::OptionFuture::from(process.map(|it| it.killed())).await;
+                futures_util::future::OptionFuture::from(process.map(Process::killed)).await;
             }
             FaultKind::PausedNode => process.iter().for_each(|it| it.set_paused(true)),
             FaultKind::SlowDisk => server.volume.sync_ms.store(20 + below(400), Relaxed),
@@ -232,7 +232,7 @@ impl World {
                 sleep_ms(1).await;
             }
             FaultKind::Reelection => {
-                group.state.lock().depose(pause_ms, leader.map(|it| it.node.index))
+                group.state.lock().depose(pause_ms, leader.map(|it| it.node.index));
             }
             FaultKind::FailedProposal => {
                 group.state.lock().fails_proposal = true;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::World;
+use super::server::Server;
 use crate::host::{Process, sleep_ms};
 use crate::rules::{PATIENCE_MS, Rule};
 use crate::trace;
@@ -26,7 +27,7 @@ impl World {
     fn tasks(&self) -> Tasks {
         let mut all = Tasks::new();
         for (name, count) in
-            self.servers.iter().filter_map(|it| it.process()).flat_map(Process::tasks)
+            self.servers.iter().filter_map(Server::process).flat_map(Process::tasks)
         {
             *all.entry(name).or_default() += count;
         }

@@ -113,7 +113,7 @@ impl World {
         }
     }
 
-    /// Commits an entry, or just reaches a majority if there is none. Returns the length of the log.
+    /// Commits an entry, or just reaches a majority if there is none. Returns the log's length.
     /// It waits for as long as the term cannot commit, so the caller must notice its end.
     pub(super) async fn replicate(
         &self,

@@ -188,7 +188,9 @@ impl<'a, 'b> Task<'a, 'b> {
             Style::Confirms => format!("{ack} confirm:synced"),
             Style::Commits => {
                 app.ledger.borrow_mut().atomic_outputs.extend(is_on_one_shard.then_some(output));
-                ["BEGIN", &publish, &ack].into_iter().for_each(|line| client.post(line));
+                for line in ["BEGIN", &publish, &ack] {
+                    client.post(line);
+                }
                 "COMMIT".to_owned()
             }
         };

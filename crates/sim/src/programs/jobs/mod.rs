@@ -19,7 +19,7 @@ use super::Stage;
 use crate::client::{Client, Operator, check_patience};
 use crate::host::{below, now_ms, sleep_ms};
 use crate::plan::Feature;
-use crate::rules::{ Rule};
+use crate::rules::Rule;
 use crate::trace;
 
 use ledger::{Attempt, History, Ledger, Publish, Remains, Response};

@@ -159,7 +159,7 @@ impl Round<'_> {
             Step::Request(_, line)
                 if ["DELETE", "UNBIND"].contains(&Command(line).verb())
                     && seen == ["OK"]
-                    && expected[0].starts_with("no-such-")
+                    && (expected[0].starts_with("no-such-") || expected == ["bad-policy"])
                     && had(FaultKind::ends_brokers) =>
             {
                 Some(Exception::RepeatedDeletionSucceeds)

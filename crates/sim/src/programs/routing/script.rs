@@ -67,7 +67,7 @@ const WEIGHTS: [(Kind, usize); 14] = [
     (Kind::Delete, 2),
     (Kind::Bind, 12),
     (Kind::Unbind, 4),
-    (Kind::Rebind, 4),
+    (Kind::Rebind, 7),
     (Kind::Policy, 1),
     (Kind::Subscribe, 3),
     (Kind::Unsubscribe, 2),
@@ -234,9 +234,8 @@ impl Writer<'_> {
     fn binding(&mut self, (exchange, kind): (String, &str), target: &str) -> Binding {
         let (key, color) = (self.key(), self.draw.pick(&["red", "blue"]));
         let rule = match kind {
-            "direct" => format!(" key:{key}"),
             "topic" if self.draw.chance(50) => format!(" key:{}", self.topic_or_pattern()),
-            "topic" => format!(" key:{key}"),
+            "direct" | "topic" => format!(" key:{key}"),
             "headers" => format!(" match:all h:color={color}"),
             _ => String::new(),
         };
@@ -399,7 +398,7 @@ impl Writer<'_> {
                     return;
                 }
                 let publish = format!("{publish} {}", self.body((by + 1) % CLIENTS));
-                let after_ms = self.draw.pick(&[0, 5, 20, 60, 300]);
+                let after_ms = self.draw.pick(&[0, 5, 10, 20, 40, 300]);
                 self.steps.push(Step::Rebind { by, binding: words, after_ms, publish });
             }
             Kind::Policy if self.draw.has(Feature::Policies) => self.policy(),

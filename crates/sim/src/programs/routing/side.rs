@@ -131,7 +131,7 @@ impl<'a> Side<'a> {
             |(by, (client, endpoint))| async move {
                 let own = batches.iter().filter(|it| it.0 == by).flat_map(|it| &it.1);
                 let lines: Vec<_> = own.map(|it| it.replace('@', tag)).collect();
-                // An AMQP error also fails the unconfirmed publishes before it, so they must not overlap.
+                // An AMQP error also fails the unconfirmed publishes before it.
                 let window = if endpoint.protocol == Protocol::Amqp { 1 } else { usize::MAX };
                 let mut outcomes = Vec::new();
                 for part in lines.chunks(window) {
@@ -163,7 +163,9 @@ impl<'a> Side<'a> {
             taken.extend(reply.messages);
         };
         let mut received = Received::new();
-        taken.iter().for_each(|it| note(&mut received, "", &it.body));
+        for delivery in &taken {
+            note(&mut received, "", &delivery.body);
+        }
         taken.sort_by(|one, other| one.body.cmp(&other.body));
         let client = &mut self.clients[by];
         let settle = |(index, it): (usize, &crate::client::Delivery)| {
