@@ -113,9 +113,10 @@ impl Session {
             self.shard.lock().engine.permit_change(id, &request)?;
             let old = self.shard.lock().engine.probe_exchange(id, name).map(|it| it.0.alternate);
             (extras.alternate, options.alternate) = (Name::new(alternate.as_bytes()).ok(), None);
-            if !Box::pin(self.has_source(alternate)).await {
+            let is_same = old.as_ref().is_ok_and(|it| *it == extras.alternate);
+            if !is_same && !Box::pin(self.has_source(alternate)).await {
                 return Err(Refusal::NoSuchExchange);
-            } else if old.is_ok_and(|it| it != extras.alternate) {
+            } else if !is_same && old.is_ok() {
                 return Err(Refusal::DeclaredOtherwise);
             }
         }

@@ -263,11 +263,17 @@ impl Session {
     fn write_schedule(
         &mut self,
         name: &str,
-        definition: (&str, u64),
+        (text, done_ms): (&str, u64),
         body: &[u8],
     ) -> Result<Ticket, Refusal> {
         let mut state = self.shard.lock();
-        let purpose = Purpose::Messages { bytes: body.len() + definition.0.len() };
+        // The record replaces the progress, and must not undo a run that precedes it in the log.
+        let namespace = state.engine.namespace_for(self.id, name)?;
+        let key = Name::new(name.as_bytes()).ok().map(|name| (namespace, name));
+        let appended = key.and_then(|key| state.appended_runs.get(&key).copied());
+        let appended = appended.filter(|ms| *ms <= self.shard.clock.wall_ms());
+        let definition = (text, done_ms.max(appended.unwrap_or(0)));
+        let purpose = Purpose::Messages { bytes: body.len() + text.len() };
         let (ticket, ()) = self.shard.append_admitted(Urgency::Now, purpose, |open| {
             let record = state.engine.admit_schedule(self.id, name, definition)?;
             self.shard.put_with_body(open, state.engine.number(), &record, body);

@@ -131,16 +131,19 @@ impl Agenda {
             let schedule = {
                 let mut state = shard.lock();
                 state.late_schedules.remove(&key);
-                state.engine.schedule(key.0, key.1.as_str()).cloned()
+                let schedule = state.engine.schedule(key.0, key.1.as_str()).cloned();
+                if schedule.is_none() {
+                    state.appended_runs.remove(&key);
+                }
+                schedule
             };
             match schedule.as_ref().map(Known::new) {
                 Some(Some(mut one)) if !one.definition.paused => {
-                    // A change does not know the runs that were not committed when it began. Only
-                    // a correction of the clock takes progress back.
+                    // A run that follows the change in the log may not be committed yet. Only a
+                    // correction of the clock takes progress back.
                     if let Some(old) = old.filter(|it| it.done_ms <= shard.clock.wall_ms()) {
                         one.note_done(old.done_ms);
                     }
-
                     self.known.insert(key.clone(), one);
                     self.plan(key);
                 }

@@ -13,6 +13,8 @@ use std::sync::atomic::Ordering;
 
 /// The most generated names that are tried. A shard that is being added owns none.
 const NAMES_MAX: usize = 1000;
+/// The longest chain of deletions for which a request waits.
+const CASCADE_MAX: usize = 5;
 
 impl Session {
     /// Changes the topology and waits until the change is committed. If the WAL has too much data
@@ -31,7 +33,29 @@ impl Session {
                 self.provide(name).await?;
             }
         }
-        self.change_one(request).await
+        self.change_one(request).await?;
+        if let Topology::Unbind { .. }
+        | Topology::DeleteQueue { .. }
+        | Topology::DeleteExchange { .. } = request
+        {
+            self.commit_deletions().await;
+        }
+        Ok(())
+    }
+
+    /// Waits until this shard's unused auto-delete queues and exchanges are gone. Each deletion can
+    /// leave another exchange unused, which a client could otherwise declare just before it ends.
+    #[doc(hidden)]
+    pub fn commit_deletions(&mut self) -> Boxed<'_, ()> {
+        Box::pin(async move {
+            for _ in 0..CASCADE_MAX {
+                if !self.shard.lock().engine.has_pending_deletions() {
+                    return;
+                }
+                let ticket = self.settles_queued().await;
+                _ = self.outbox.committed(ticket).await;
+            }
+        })
     }
 
     /// Like `change`, for an internal queue. The change may not take effect before

@@ -418,6 +418,10 @@ impl Shard {
             }
             With::Run(run) => {
                 self.put(open, state.engine.number(), &run.record());
+                // A run on request covers no due time.
+                if run.done_ms > 0 {
+                    state.appended_runs.insert((run.namespace, run.name), run.done_ms);
+                }
                 return;
             }
             With::Record(record) => {

@@ -61,6 +61,8 @@ pub(crate) struct State {
     pub(crate) scratch: Scratch,
     /// Schedules whose message has to wait, and why.
     pub(crate) late_schedules: BTreeMap<(NamespaceId, Name), Refusal>,
+    /// The due time of each schedule's last appended run, which may not be committed yet.
+    pub(crate) appended_runs: BTreeMap<(NamespaceId, Name), u64>,
     /// Schedules that were set or deleted since their job last looked.
     pub(crate) changed_schedules: Vec<(NamespaceId, Name)>,
     pub(crate) timeline: Timeline,

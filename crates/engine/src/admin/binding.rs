@@ -304,9 +304,10 @@ impl Engine {
             && !self.is_bound(id)
     }
 
-    /// Returns true if the deletion of an exchange is due or has yet to be committed.
-    pub fn has_ending_exchanges(&self) -> bool {
+    /// Returns true if the deletion of a queue or an exchange is due or has yet to be committed.
+    pub fn has_pending_deletions(&self) -> bool {
         !self.volatile.unused_exchanges.is_empty()
+            || !self.volatile.pending.gone_queues.is_empty()
             || !self.volatile.pending.gone_exchanges.is_empty()
     }
 

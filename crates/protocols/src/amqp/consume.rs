@@ -146,11 +146,12 @@ impl Channel {
         )
     }
 
-    pub(super) fn cancel(&mut self, tag: &str, no_wait: bool) {
+    pub(super) async fn cancel(&mut self, tag: &str, no_wait: bool) {
         self.consumer.forget_ended(&mut self.session);
         self.reply_consumer.take_if(|(_, own)| own == tag);
         // Canceling an unknown consumer is not an error.
         let _ = self.consumer.unsubscribe(&mut self.session, tag.as_bytes());
+        self.session.commit_deletions().await;
         self.respond(id::CANCEL_OK, no_wait, |it| it.short(tag.as_bytes()));
     }
 

@@ -154,7 +154,7 @@ impl Channel {
             Method::Consume(consume) => self.consume(&consume).await,
             Method::Get { queue, no_ack } => self.get(queue, no_ack).await,
             Method::Cancel { tag, no_wait } => {
-                self.cancel(tag, no_wait);
+                self.cancel(tag, no_wait).await;
                 Ok(())
             }
             Method::Qos { size, count, is_global } => self.qos(size, count, is_global),

@@ -116,7 +116,7 @@ impl Will {
     }
 
     /// Tries once to publish the will, with the current permissions of its user. The first attempt
-    /// sets `version` to that of the retained messages, and no attempt replaces a newer one.
+    /// sets `version` to that of the retained messages, and a newer one ends the attempts.
     async fn publish(
         &self,
         door: &MqttDoor,
@@ -131,8 +131,15 @@ impl Will {
             id: 0,
             ..Publish::read(&packet, Version::V5).map_err(|_| Refusal::BadFrame)?
         };
-        if publish.is_retained && version.is_none() {
-            *version = Some(door.state.retained().await?.version());
+        if publish.is_retained {
+            let retained = door.state.retained().await?;
+            let version = *version.get_or_insert_with(|| retained.version());
+            let current = retained.get(publish.topic, door.state.clock().now_ms());
+            if current.is_some_and(|it| it.version() > version) {
+                let (client_id, topic) = (&self.stored.client_id, publish.topic);
+                tracing::info!(client_id, topic, "skipping a will, because its topic has changed");
+                return Ok(());
+            }
         }
         let mut turn = door.will_turns.acquire().await.ok();
         let Some(mut session) = self.session(door, principal, publish.topic)? else {

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// The longest wait for one shard's part of a merged result.
 const GATHER_TIME_MAX: Duration = Duration::from_secs(3);
 /// The most leader changes that one repeatable call survives.
-pub(crate) const REPEATS_MAX: usize = 4;
+pub(crate) const REPEATS_MAX: usize = 16;
 
 /// The start of an encoded `Err`.
 const ERROR_PREFIX: &[u8] = b"\x81\xa3Err";

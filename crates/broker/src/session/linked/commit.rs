@@ -59,6 +59,10 @@ impl Session {
         let (outcome_log, stored) = self.begin_outcome_log(batch.len());
         self.buffers.outcome_log = outcome_log;
         if let Some(outcomes) = stored {
+            // The previous leader has committed this, but a reject only starts a move.
+            if queue.is_none() {
+                self.settle(&verdicts, &mut Vec::new());
+            }
             put_outcomes(&mut encoded, &outcomes);
             return (encoded.into(), Ok(()));
         }

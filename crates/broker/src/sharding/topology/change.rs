@@ -25,9 +25,6 @@ crate::delivery::link::calls! {
     }
 }
 
-/// The longest chain of auto-delete exchanges for whose deletion a request waits.
-const CASCADE_MAX: usize = 4;
-
 impl Session {
     /// Makes a change in a cluster with several shards. A binding belongs to its destination.
     pub(crate) fn route_change<'a>(
@@ -79,32 +76,19 @@ impl Session {
         }
         let serves_others = self.shard.is_replicated() || self.is_sharded() && !self.is_at_home();
         if serves_others && self.shard.routes.changes() != version {
-            // A queue keeps its bindings until its deletion is committed.
-            let ticket = self.settles_queued().await;
-            _ = self.outbox.committed(ticket).await;
             _ = self.report_removal(version).await;
+        } else {
+            self.commit_deletions().await;
         }
     }
 
     /// Reports what has been removed since the routes had `version`, and waits for the end of the
     /// auto-delete exchanges that this has left unused, on any shard.
     pub(super) async fn report_removal(&mut self, version: u64) -> Result<(), Refusal> {
-        self.commit_ending_exchanges().await;
+        self.commit_deletions().await;
         self.report_routes().await?;
         self.await_deletions(version).await;
         Ok(())
-    }
-
-    /// Waits for the deletion of this shard's auto-delete exchanges that have lost their last
-    /// binding, so that the next report includes it. Each deletion can leave another one unused.
-    async fn commit_ending_exchanges(&mut self) {
-        for _ in 0..CASCADE_MAX {
-            if !self.shard.lock().engine.has_ending_exchanges() {
-                return;
-            }
-            let ticket = self.settles_queued().await;
-            _ = self.outbox.committed(ticket).await;
-        }
     }
 
     async fn change_here(&mut self, request: Topology<'_>) -> Result<(), Refusal> {

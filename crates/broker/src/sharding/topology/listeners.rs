@@ -24,6 +24,7 @@ const LOCK_WAIT_MAX: Duration = Duration::from_secs(20);
 crate::delivery::link::calls! {
     /// Describes an exchange of this shard, which is created first if it is built in.
     pub(crate) async fn describe_original(session, name: &str) -> Result<Original, Refusal> {
+        session.shard.start_routing_table().await?;
         session.provide(name).await?;
         session.report_routes().await?;
         session.shard.lock().engine.original(session.id, name)
@@ -99,6 +100,7 @@ impl Session {
         listener: u16,
     ) -> Result<(), Refusal> {
         let (id, shard) = (self.id, Arc::clone(&self.shard));
+        shard.start_routing_table().await?;
         let _alone = shard.lock_listeners().await?;
         let check = |engine: &courant_engine::Engine| {
             let is_same = engine.original(id, name)?.id == original;

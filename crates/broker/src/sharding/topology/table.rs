@@ -223,7 +223,14 @@ impl Shard {
 
     /// Waits until it is known whether the cluster has a routing table, and starts one if it can.
     pub(crate) async fn start_routing_table(&self) -> Result<(), Refusal> {
-        if self.lock().engine.routes_by_listeners() { self.report_routes().await } else { Ok(()) }
+        if !self.lock().engine.routes_by_listeners() {
+            return Ok(());
+        }
+        // A new leader has no copy yet, and does not report while its homes resume.
+        let mut lease = self.routing.lease.subscribe();
+        let fetched = timeout(WAIT_MAX, lease.wait_for(Option::is_some)).await.map(drop);
+        fetched.map_err(|_| Refusal::NoLeader)?;
+        self.report_routes().await
     }
 }
 

@@ -26,6 +26,7 @@ impl Handler {
             Command::Subscribe(ref subscribe) => self.run_subscribe(subscribe).await?,
             Command::Unsubscribe { sub } => {
                 self.consumer.unsubscribe(&mut self.session, sub.to_string().as_bytes())?;
+                self.session.commit_deletions().await;
             }
             Command::Credit { sub: 0, messages, bytes } => {
                 let messages = (messages != 0).then_some(messages);

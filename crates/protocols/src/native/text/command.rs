@@ -26,6 +26,7 @@ impl Handler {
             }
             Command::Unsubscribe { sub_id, .. } => {
                 self.consumer.unsubscribe(&mut self.session, sub_id)?;
+                self.session.commit_deletions().await;
             }
             Command::Credit { sub_id: Some(sub_id), n: Some(n), .. } => {
                 self.consumer.credit(&mut self.session, sub_id, *n)?;
