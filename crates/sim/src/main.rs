@@ -17,11 +17,12 @@ mod rules;
 mod trace;
 mod world;
 
+use std::num::NonZero;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
-use clap::Parser;
+use clap::{Parser, value_parser};
 use courant::testing::Bug;
 
 use campaign::{Campaign, child, shrink};
@@ -42,28 +43,28 @@ struct Arguments {
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
     /// Print the trace of a replay even if it passes
-    #[arg(long)]
+    #[arg(long, conflicts_with = "seeds")]
     trace: bool,
     /// The most runs for shrinking a failure. 0 keeps the whole plan
     #[arg(long, value_name = "RUNS", default_value_t = 400)]
     shrink: u64,
-    /// Write the failing plan to this file
-    #[arg(long, value_name = "FILE")]
+    /// If a replay fails, write its plan to this file. The file does not include --bug
+    #[arg(long, value_name = "FILE", conflicts_with = "seeds")]
     save: Option<PathBuf>,
     /// The number of seeds in a campaign [default: 100]
     #[arg(long, value_name = "COUNT")]
-    seeds: Option<u64>,
+    seeds: Option<NonZero<u32>>,
     /// The first seed of a campaign
-    #[arg(long, value_name = "N", default_value_t = 0)]
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = value_parser!(u64).range(..1 << 63))]
     from: u64,
     /// The number of runs at a time [default: the number of cores]
     #[arg(long, value_name = "COUNT")]
-    jobs: Option<std::num::NonZero<usize>>,
+    jobs: Option<NonZero<usize>>,
     /// End a campaign after this many failures
-    #[arg(long, value_name = "COUNT", default_value_t = 10)]
-    failures: usize,
+    #[arg(long, value_name = "COUNT", default_value = "10")]
+    failures: NonZero<usize>,
     /// Run each seed of a campaign in two processes, and fail if their traces differ
-    #[arg(long)]
+    #[arg(long, conflicts_with = "seed")]
     twice: bool,
     /// Fail a campaign unless it reaches every pair of features and faults
     #[arg(long)]
@@ -128,6 +129,9 @@ fn replay(mut plan: Plan, arguments: &Arguments) -> Result<bool> {
         }
     }
     let has_passed = run.outcome.violation.is_none();
+    if has_passed && arguments.save.is_some() && !arguments.json {
+        println!("No plan was saved, because the replay has passed.");
+    }
     if arguments.json {
         println!("{}", serde_json::to_string(&run.outcome)?);
         return Ok(has_passed);
@@ -150,15 +154,18 @@ fn replay(mut plan: Plan, arguments: &Arguments) -> Result<bool> {
 
 fn run_campaign(plan: Option<&Plan>, arguments: &Arguments) -> Result<bool> {
     let jobs = arguments.jobs.or(std::thread::available_parallelism().ok()).map_or(1, usize::from);
-    let seeds = arguments.from..arguments.from.saturating_add(arguments.seeds.unwrap_or(100));
+    let seeds = arguments.from..arguments.from + arguments.seeds.map_or(100, |it| it.get().into());
     let (bug, runs_twice, failures_max) =
-        (arguments.bug.as_deref(), arguments.twice, arguments.failures);
+        (arguments.bug.as_deref(), arguments.twice, arguments.failures.get());
     let summary = Campaign { seeds, plan, bug, jobs, runs_twice, failures_max }.run()?;
     let lacks_pairs = arguments.all_pairs && !summary.missing_pairs.is_empty();
     if arguments.json {
         println!("{}", serde_json::to_string(&summary)?);
     } else {
         println!("{summary}");
+        if runs_twice && summary.failures.is_empty() {
+            println!("Each seed has had the same trace in two processes.");
+        }
         if lacks_pairs {
             println!("No seed has reached {:?}.", summary.missing_pairs);
         }

@@ -224,10 +224,11 @@ impl Plan {
         draw.shards = draw.pick(&[0, 0, 1, 1, 2, 2, 3, 3, 3, 4, 5, 6]);
         let percent = draw.pick(&[20, 40, 70]);
         draw.features = Feature::ALL.into_iter().filter(|_| draw.chance(percent)).collect();
-        let of_clusters = FaultKind::OF_CLUSTERS.iter().filter(|_| draw.shards > 0);
+        // Most races involve a leader change, so those faults are twice as likely.
+        let of_clusters = FaultKind::OF_CLUSTERS.iter().chain(&FaultKind::LEADER_CHANGES);
+        let of_clusters = of_clusters.filter(|_| draw.shards > 0);
         let kinds: Vec<_> = FaultKind::OF_SERVERS.iter().chain(of_clusters).copied().collect();
         draw.fault_kinds = (0..draw.pick(&[1, 1, 2, 2, 3, 6])).map(|_| draw.pick(&kinds)).collect();
-
         Self {
             seed,
             shards: draw.shards,

@@ -97,6 +97,13 @@ impl Campaign<'_> {
                 let outcome = child::run(&plan, self.bug, false)?.outcome;
                 let (hash, real_seconds) = (outcome.hash, start.elapsed().as_secs_f64());
                 summary.lock().add(&plan, outcome, real_seconds);
+                if self.bug.is_some()
+                    && summary.lock().failures.contains_key(&seed)
+                    && child::run(&plan, None, false)?.outcome.violation.is_some()
+                {
+                    let failures = &mut summary.lock().failures;
+                    failures.entry(seed).or_default().push_str(" (it also fails without --bug)");
+                }
                 if self.runs_twice && child::run(&plan, self.bug, false)?.outcome.hash != hash {
                     summary
                         .lock()

@@ -140,7 +140,10 @@ impl Client {
             };
             self.take_input(read)?;
         };
-        self.note(format_args!("< {reply} (to {})", Command(&line).verb()));
+        // Publishes are pipelined, so their replies name the body too.
+        let verb = Command(&line).verb();
+        let body = line.rfind(' ').filter(|_| verb == "PUB").map_or("", |at| &line[at..]);
+        self.note(format_args!("< {reply} (to {verb}{body})"));
         let explains = |fault: FaultKind| {
             if reply.is_alarm() {
                 fault.is_alarm()

@@ -35,8 +35,8 @@ impl Script {
             shard,
             prefix: draw.prefix(shard),
             listener: draw.endpoint(),
-            exchanges: 1 + draw.below(4),
-            rounds: vec![shards.map(|it| draw.prefix(it)); 6],
+            exchanges: 2 + draw.below(3),
+            rounds: vec![shards.map(|it| draw.prefix(it)); 10],
         }
     }
 

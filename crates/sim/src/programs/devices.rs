@@ -168,7 +168,9 @@ impl Running<'_> {
         }
         sleep_ms(200).await;
         let incidents = &self.stage.world.incidents;
-        if !incidents.has_any_since(start_ms, |it| it.ends_brokers() || it.is_alarm()) {
+        let delays =
+            |it: FaultKind| it.ends_brokers() || it.is_alarm() || it == FaultKind::SlowDisk;
+        if !incidents.has_any_since(start_ms, delays) {
             self.expect_will((!is_clean).into(), (!is_clean).into());
         } else if is_clean && self.script.has_wills {
             trace::excuse(Exception::WillAfterDisconnect);
@@ -216,6 +218,14 @@ impl Running<'_> {
             if count > 0 && body.contains("offline") {
                 trace::reach(Feature::Wills);
             }
+        }
+        let online = self.status("online");
+        let last = received.iter().rfind(|it| it.topic == online.topic && !it.is_duplicate);
+        let has_seen = received.iter().any(|it| it.body == online.body && !it.is_duplicate);
+        if let Some(last) =
+            last.filter(|it| self.script.retains && has_seen && it.body != online.body)
+        {
+            trace::fail(Rule::Safety, &format!("{} has followed {}", last.body, online.body));
         }
         let arrival = |body: &String| received.iter().position(|it| it.body == *body);
         if !self.readings.iter().map(arrival).is_sorted() {

@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
@@ -23,8 +23,8 @@ use crate::client::{Client, Delivery, Endpoint, Protocol, check_patience};
 use crate::host::{below, now_ms, sleep_ms};
 use crate::rules::Rule;
 use crate::trace;
-use crate::world::World;
 use crate::world::faults::{Fault, FaultKind};
+use crate::world::{NODES, World};
 
 /// How long a client waits to see that nothing arrives.
 const SILENCE_MS: u64 = 3_000;
@@ -56,6 +56,7 @@ impl Script {
                 ref words => steps.push(Step::parse(words, &steps).with_context(problem)?),
             }
         }
+        ensure!(!steps.is_empty(), "the scenario has no steps");
         Ok((Self(steps), shards))
     }
 }
@@ -67,17 +68,21 @@ impl Step {
                 earlier.iter().any(|it| matches!(it, Self::Connect(by, _) if by == name));
             is_known.then(|| name.to_owned()).with_context(|| format!("{name} has not connected"))
         };
+        let node = |word: &str| {
+            let number = word.parse().ok().filter(|it| *it < NODES);
+            number.with_context(|| format!("the node must be a number below {NODES}"))
+        };
         Ok(match *words {
             ["heal"] => Self::Heal,
             ["fault", "leader"] => Self::ChangeLeader,
             ["fault", kind, server, lasts_ms] => Self::Fault {
                 kind: serde_json::from_value(kind.into())?,
-                server: server.parse()?,
+                server: node(server)?,
                 lasts_ms: lasts_ms.parse()?,
             },
             [by, "connects", protocol @ ("text" | "amqp"), server] => {
                 let protocol = if protocol == "text" { Protocol::Text } else { Protocol::Amqp };
-                Self::Connect(by.to_owned(), Endpoint { protocol, server: server.parse()? })
+                Self::Connect(by.to_owned(), Endpoint { protocol, server: node(server)? })
             }
             [by, verb @ (">" | "repeats"), _, ..] => {
                 let rest = words[2..].join(" ");

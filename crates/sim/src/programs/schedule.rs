@@ -42,13 +42,21 @@ pub(super) async fn run(stage: &Stage, Script { schedule, queue, server }: &Scri
     let ticks = operator.list_messages(queue).await;
     let due = |it: &crate::client::Delivery| field(&it.fields, "timestamp")?.parse::<u64>().ok();
     let times: Vec<_> = ticks.iter().filter_map(due).collect();
-    let has_right_clock = !stage.world.incidents.has_any_since(0, |it| it == FaultKind::ClockStep);
-    let is_next =
-        |one: &u64, next: &u64| if has_right_clock { one + 1000 == *next } else { one < next };
-    if !times.is_sorted_by(is_next) || has_right_clock && (times.len() as u64) + 1 < seconds {
+    let clock_steps = stage.world.incidents.count(FaultKind::ClockStep);
+    let is_next = |one: &u64, next: &u64| match clock_steps {
+        0 => one + 1000 == *next,
+        1 => one < next,
+        // Two steps can add up to more than three hours, after which a schedule starts over.
+        _ => one != next,
+    };
+    if let Some([one, next]) = times.array_windows().find(|[one, next]| !is_next(one, next)) {
+        trace::fail(Rule::Safety, &format!("{schedule} has run for {one}, and then for {next}"));
+    }
+    if clock_steps == 0 && (times.len() as u64) + 1 < seconds {
+        let count = times.len();
         trace::fail(
             Rule::Safety,
-            &format!("in {seconds} seconds, {schedule} has run for {times:?}"),
+            &format!("{schedule} has run {count} times in {seconds} seconds"),
         );
     }
     if !times.is_empty() {

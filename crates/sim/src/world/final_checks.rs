@@ -20,7 +20,7 @@ pub(crate) type Tasks = BTreeMap<&'static str, usize>;
 impl World {
     /// Returns the tasks of a system that has just started, once its first requests are done.
     pub(crate) async fn idle_tasks(&self) -> Tasks {
-        sleep_ms(if self.shards > 0 { 4 * POLL_MS } else { 0 }).await;
+        sleep_ms(4 * POLL_MS).await;
         self.tasks()
     }
 

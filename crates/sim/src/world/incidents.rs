@@ -84,6 +84,11 @@ impl Incidents {
         self.since(ms).iter().any(|it| counts(it.kind))
     }
 
+    /// Returns the number of faults of one kind in the whole run.
+    pub(crate) fn count(&self, kind: FaultKind) -> usize {
+        self.all.lock().iter().filter(|it| it.kind == kind).count()
+    }
+
     /// Returns the time at which the last fault was over, or `None` during one.
     pub(crate) fn healed_at_ms(&self) -> Option<u64> {
         self.all.lock().iter().try_fold(0, |last, it| Some(it.recovered_at_ms?.max(last)))

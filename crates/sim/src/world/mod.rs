@@ -114,7 +114,7 @@ impl World {
         self.nodes().filter(|it| it.process.is_running()).for_each(Node::greet);
         for shard in 0..self.shards {
             self.tick_group(shard);
-            self.incidents.note_leader(shard, self.leader(shard).is_some());
+            self.incidents.note_leader(shard, self.can_commit(shard));
         }
     }
 

@@ -63,6 +63,13 @@ impl World {
             && (0..self.servers.len()).any(|other| other != own && self.reaches(state, own, other))
     }
 
+    /// Returns true if a shard has a leader that serves and reaches a majority.
+    pub(super) fn can_commit(&self, shard: u16) -> bool {
+        let serves = self.leader(shard).is_some();
+        let state = &self.group(shard).state.lock();
+        serves && state.leader.is_some_and(|it| self.has_majority(state, it))
+    }
+
     /// Sends heartbeats, lets leaders without a majority step down, and holds elections.
     pub(super) fn tick_group(&self, shard: u16) {
         let (state, now) = (&mut *self.group(shard).state.lock(), now_ms());

@@ -178,7 +178,10 @@ impl Ledger {
             };
             let is_overtaken =
                 other.delivery.at_ms > first.delivery.at_ms && !other.delivery.is_flagged;
-            if is_overtaken && earlier.option("ordering").is_none() {
+            // A job that was about to leave the queue returns if its broker ends first.
+            let may_return = earlier.may_expire_or_overflow(script)
+                && world.incidents.has_any_since(0, FaultKind::ends_brokers);
+            if is_overtaken && earlier.option("ordering").is_none() && !may_return {
                 if priority(history) <= priority(earlier) {
                     fail(Rule::Safety, name, &format!("has overtaken {}", earlier.job.name));
                 }

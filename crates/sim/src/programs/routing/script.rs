@@ -67,7 +67,7 @@ const WEIGHTS: [(Kind, usize); 14] = [
     (Kind::Delete, 2),
     (Kind::Bind, 12),
     (Kind::Unbind, 4),
-    (Kind::Rebind, 7),
+    (Kind::Rebind, 5),
     (Kind::Policy, 1),
     (Kind::Subscribe, 3),
     (Kind::Unsubscribe, 2),
@@ -397,9 +397,11 @@ impl Writer<'_> {
                 if self.exchanges.iter().any(|it| it.2 && words.contains(&it.0)) {
                     return;
                 }
-                let publish = format!("{publish} {}", self.body((by + 1) % CLIENTS));
-                let after_ms = self.draw.pick(&[0, 5, 10, 20, 40, 300]);
-                self.steps.push(Step::Rebind { by, binding: words, after_ms, publish });
+                for _ in 0..=self.draw.below(4) {
+                    let publish = format!("{publish} {}", self.body((by + 1) % CLIENTS));
+                    let after_ms = self.draw.pick(&[0, 3, 5, 10, 15, 20, 40, 300]);
+                    self.steps.push(Step::Rebind { by, binding: words.clone(), after_ms, publish });
+                }
             }
             Kind::Policy if self.draw.has(Feature::Policies) => self.policy(),
             Kind::Subscribe => self.subscribe(),

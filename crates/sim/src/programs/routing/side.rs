@@ -10,6 +10,7 @@ use crate::host::{now_ms, sleep_ms};
 use crate::rules::{Rule, UNRELATED_MS_MAX};
 use crate::trace;
 use crate::world::World;
+use crate::world::faults::FaultKind;
 
 /// A fault has left the outcome of a step unknown.
 #[derive(Debug)]
@@ -36,6 +37,8 @@ pub(super) struct Side<'a> {
     name: String,
     /// Replaces `@` in all names.
     pub(super) tag: String,
+    /// The shards that the clients use, as bits.
+    shards: u16,
     clients: Vec<Client>,
     received: Received,
 }
@@ -59,7 +62,7 @@ impl<'a> Side<'a> {
     ) -> Self {
         let (name, tag, clients, received) =
             (name.to_owned(), tag.to_owned(), Vec::new(), Received::new());
-        let mut side = Self { world, script, name, tag, clients, received };
+        let mut side = Self { world, script, name, tag, shards: script.shards, clients, received };
         for by in 0..CLIENTS {
             let client = side.connect_client(by).await;
             side.clients.push(client);
@@ -71,7 +74,7 @@ impl<'a> Side<'a> {
         let name =
             if self.name.is_empty() { String::new() } else { format!("{}.c{by}", self.name) };
         let mut client = Client::connect(self.world, self.script.endpoints[by], &name).await;
-        client.shards = self.script.shards;
+        client.shards = self.shards;
         client
     }
 
@@ -82,11 +85,16 @@ impl<'a> Side<'a> {
 
     async fn request(&mut self, by: usize, line: &str) -> Result<Reply, Interrupted> {
         let (line, by, start_ms) = (line.replace('@', &self.tag), self.sender(by, line), now_ms());
+        // The broker chooses the shards of these subscriptions, and publishers then need them too.
+        if line.starts_with("SUB") && !line.starts_with("SUB queue:") {
+            self.shards = u16::MAX;
+            self.clients.iter_mut().for_each(|it| it.shards = u16::MAX);
+        }
         let reply = self.clients[by].request(&line).await;
         // Policies and lists need all shards.
         let needs_all = line.contains("policy:") || line.starts_with("LIST");
         let stopped = self.world.incidents.only_stopped_shard_since(start_ms);
-        if let Some(shard) = stopped.filter(|it| self.script.shards >> it & 1 == 0 && !needs_all)
+        if let Some(shard) = stopped.filter(|it| self.shards >> it & 1 == 0 && !needs_all)
             && now_ms() > start_ms + UNRELATED_MS_MAX
         {
             trace::fail(
@@ -154,7 +162,7 @@ impl<'a> Side<'a> {
         queue: &str,
         rejects: bool,
     ) -> Result<Vec<String>, Interrupted> {
-        let mut taken = Vec::new();
+        let (mut taken, start_ms) = (Vec::new(), now_ms());
         let end = loop {
             let reply = self.request(by, &format!("GET queue:{queue} count:1000")).await?;
             if !reply.is_ok() {
@@ -175,28 +183,38 @@ impl<'a> Side<'a> {
         for id in taken.iter().enumerate().map(settle).collect::<Vec<_>>() {
             essence(&client.finish(id).await?)?;
         }
-        if let Some(rejected) = taken.first().filter(|_| rejects) {
-            self.await_move(queue, &rejected.body).await?;
+        // AMQP does not confirm acks, so they can be lost with their connection.
+        let is_amqp = self.script.endpoints[by].protocol == Protocol::Amqp;
+        if let Some(first) = taken.first().filter(|_| rejects || is_amqp) {
+            self.await_move(queue, &first.body).await?;
+            if is_amqp && self.clients[by].may_be_lost(start_ms) {
+                return Err(Interrupted);
+            }
         }
         Ok(received.into_iter().map(|it| format!("{it:?}")).chain([end]).collect())
     }
 
-    /// Waits until a rejected message has left its queue, or has entered it again.
+    /// Waits until a settled message has left its queue, or has entered it again.
     async fn await_move(&mut self, queue: &str, body: &str) -> Result<(), Interrupted> {
         let start_ms = now_ms();
+        let stats = self.request(0, &format!("STATS queue:{queue}")).await?;
         loop {
             let listed = self.request(0, &format!("LIST messages queue:{queue}")).await?;
-            if !listed.is_ok() {
-                // Only its owner can list an exclusive queue, so the time has to suffice.
+            if !listed.is_ok() || stats.field("durable") == Some("no") {
+                // A transient queue does not wait for the move, so the time has to suffice.
                 sleep_ms(1_000).await;
                 let is_calm = !self.world.incidents.has_any_since(start_ms, |_| true);
                 return if is_calm { Ok(()) } else { Err(Interrupted) };
             }
-            if listed.items.iter().all(|it| field(it, "state") == Some("ready")) {
+            // A new leader lists an unacked message as ready until its home has resumed.
+            let healed_at_ms = self.world.incidents.healed_at_ms();
+            let may_resume = self.world.incidents.has_any_since(start_ms, FaultKind::ends_brokers)
+                && healed_at_ms.is_none_or(|it| now_ms() < it + 500);
+            if listed.items.iter().all(|it| field(it, "state") == Some("ready")) && !may_resume {
                 return Ok(());
             }
             check_patience(self.world, start_ms, || format!("{body} does not leave {queue}"));
-            sleep_ms(10).await;
+            sleep_ms(if may_resume { 250 } else { 10 }).await;
         }
     }
 
