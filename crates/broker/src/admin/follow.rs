@@ -5,7 +5,7 @@
 
 use crate::admin::convert::{input, object};
 use crate::clock::{EngineTime, Stopwatch};
-use crate::delivery::link::REPEATS_MAX;
+use crate::delivery::link::Repeats;
 use crate::error::Refused;
 use crate::message::dead_letter::QUEUE;
 use crate::message::destination::Destination;
@@ -146,13 +146,13 @@ impl Session {
     ) -> Result<(MessageStatus, bool), Refused> {
         let only = ordinary_queue(named);
         let shards = only.map_or(self.shards(), |it| ShardSet::of(self.owner(it)));
+        let repeats = Repeats::start();
         let mut parts = self.gather_from(shards, request::locate_at(id, only)).await;
-        for _ in 0..REPEATS_MAX {
-            let changed = parts.extract_if(.., |it| matches!(it.1, Err(Refusal::LeaderChanged)));
-            let changed: ShardSet = changed.map(|it| it.0).collect();
+        let has_changed = |it: &(u16, Result<_, _>)| matches!(it.1, Err(Refusal::LeaderChanged));
+        while parts.iter().any(has_changed) && repeats.try_again().await {
+            let changed = parts.extract_if(.., |it| has_changed(it)).map(|it| it.0).collect();
             parts.extend(self.gather_from(changed, request::locate_at(id, only)).await);
         }
-
         if shards.has(self.here()) {
             parts.push((self.here(), self.locate_at(self.here(), id, only).await));
         }

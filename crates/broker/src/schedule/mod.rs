@@ -16,6 +16,8 @@ use crate::platform::tasks;
 use crate::session::Session;
 use crate::session::publish::Outgoing;
 use crate::session::transaction::{Run, With};
+use crate::shard::Shard;
+use crate::shard::state::State;
 use crate::stats::audit::Audit;
 use calendar::Calendar;
 use courant_engine::{Name, NamespaceId, Properties, Refusal, Schedule};
@@ -191,6 +193,12 @@ impl Definition {
     }
 }
 
+/// Returns the due time of a schedule's last run in the log, which may not be committed yet.
+/// Returns 0 if there is none, or if the clock has been set back since.
+fn appended_ms(shard: &Shard, state: &State, key: &(NamespaceId, Name)) -> u64 {
+    state.appended_runs.get(key).copied().filter(|ms| *ms <= shard.clock.wall_ms()).unwrap_or(0)
+}
+
 impl Session {
     /// Creates or changes a schedule. Requires the configure permission for the schedule and the
     /// publish permission for its destination.
@@ -270,9 +278,8 @@ impl Session {
         // The record replaces the progress, and must not undo a run that precedes it in the log.
         let namespace = state.engine.namespace_for(self.id, name)?;
         let key = Name::new(name.as_bytes()).ok().map(|name| (namespace, name));
-        let appended = key.and_then(|key| state.appended_runs.get(&key).copied());
-        let appended = appended.filter(|ms| *ms <= self.shard.clock.wall_ms());
-        let definition = (text, done_ms.max(appended.unwrap_or(0)));
+        let appended_ms = key.map_or(0, |key| appended_ms(&self.shard, &state, &key));
+        let definition = (text, done_ms.max(appended_ms));
         let purpose = Purpose::Messages { bytes: body.len() + text.len() };
         let (ticket, ()) = self.shard.append_admitted(Urgency::Now, purpose, |open| {
             let record = state.engine.admit_schedule(self.id, name, definition)?;

@@ -4,7 +4,7 @@
 //! cost of a round depends only on the schedules that are due or have changed.
 
 use super::correction::{self, Correction};
-use super::{Definition, LATE_MS, Missed, message_of, outgoing};
+use super::{Definition, LATE_MS, Missed, appended_ms, message_of, outgoing};
 use crate::clock::Stopwatch;
 use crate::jobs::shutdown::Shutdown;
 use crate::schedule::calendar::Calendar;
@@ -124,26 +124,21 @@ impl Agenda {
     /// Reads the current definitions of these schedules.
     fn update(&mut self, shard: &Shard, keys: Vec<Key>) {
         for key in keys {
-            let old = self.known.remove(&key);
-            if let Some(next_ms) = old.as_ref().and_then(|old| old.next_ms) {
+            if let Some(next_ms) = self.known.remove(&key).and_then(|old| old.next_ms) {
                 self.next.remove(&(next_ms, key.clone()));
             }
             let schedule = {
                 let mut state = shard.lock();
                 state.late_schedules.remove(&key);
-                let schedule = state.engine.schedule(key.0, key.1.as_str()).cloned();
-                if schedule.is_none() {
-                    state.appended_runs.remove(&key);
+                let mut schedule = state.engine.schedule(key.0, key.1.as_str()).cloned();
+                match &mut schedule {
+                    Some(it) => it.done_ms = it.done_ms.max(appended_ms(shard, &state, &key)),
+                    None => _ = state.appended_runs.remove(&key),
                 }
                 schedule
             };
             match schedule.as_ref().map(Known::new) {
-                Some(Some(mut one)) if !one.definition.paused => {
-                    // A run that follows the change in the log may not be committed yet. Only a
-                    // correction of the clock takes progress back.
-                    if let Some(old) = old.filter(|it| it.done_ms <= shard.clock.wall_ms()) {
-                        one.note_done(old.done_ms);
-                    }
+                Some(Some(one)) if !one.definition.paused => {
                     self.known.insert(key.clone(), one);
                     self.plan(key);
                 }

@@ -43,16 +43,17 @@ impl Session {
         Ok(())
     }
 
-    /// Waits until this shard's unused auto-delete queues and exchanges are gone. Each deletion can
-    /// leave another exchange unused, which a client could otherwise declare just before it ends.
+    /// Commits the deletions of this shard's unused auto-delete queues and exchanges, unless the
+    /// disk is full. A client could otherwise declare an exchange just before it ends. Each
+    /// deletion can leave another exchange unused, so there are up to `CASCADE_MAX` rounds.
     #[doc(hidden)]
     pub fn commit_deletions(&mut self) -> Boxed<'_, ()> {
         Box::pin(async move {
             for _ in 0..CASCADE_MAX {
-                if !self.shard.lock().engine.has_pending_deletions() {
+                if !self.shard.lock().engine.has_pending_deletions() || self.must_pace_settles() {
                     return;
                 }
-                let ticket = self.settles_queued().await;
+                let Ok(ticket) = self.retry_append(Self::settles_synced).await else { return };
                 _ = self.outbox.committed(ticket).await;
             }
         })

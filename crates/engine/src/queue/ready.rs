@@ -43,6 +43,8 @@ impl Rank {
 struct Key {
     /// The message that is being handled, or waits for its retry.
     holder: Option<Position>,
+    /// The further deliveries of an earlier leader. Each holds the key in turn.
+    restored: Vec<Position>,
     waiting: BinaryHeap<Reverse<Position>>,
 }
 
@@ -191,6 +193,7 @@ impl Ready {
         let Some(there) = self.keys.get_mut(&key) else { return false };
         let is_busy = there.holder.is_some_and(|holder| holder != position);
         if is_busy {
+            there.restored.retain(|it| *it != position);
             there.waiting.push(Reverse(position));
         }
         is_busy
@@ -201,11 +204,13 @@ impl Ready {
         self.keys.entry(key).or_default().holder.get_or_insert(position);
     }
 
-    /// Like [`Self::hold_key`], for a delivery of an earlier leader. Of several, the last one holds
-    /// the key, because the others only wait for their acks to be sent again.
+    /// Like [`Self::hold_key`], for a delivery of an earlier leader. There can be several if their
+    /// acks were not committed, and the key is then held until all of them have left.
     pub(crate) fn restore_key(&mut self, key: u64, position: Position) {
-        let holder = &mut self.keys.entry(key).or_default().holder;
-        *holder = Some(position).max(*holder);
+        let there = self.keys.entry(key).or_default();
+        if *there.holder.get_or_insert(position) != position {
+            there.restored.push(position);
+        }
     }
 
     /// Who holds a key.
@@ -217,9 +222,13 @@ impl Ready {
     pub(crate) fn release_key(&mut self, key: u64, position: Position, chunks: &Chunks) -> bool {
         let Some(there) = self.keys.get_mut(&key) else { return false };
         if there.holder.is_some_and(|holder| holder != position) {
+            there.restored.retain(|it| *it != position);
             return false;
         }
-        there.holder = None;
+        there.holder = there.restored.pop();
+        if there.holder.is_some() {
+            return false;
+        }
         while let Some(Reverse(next)) = there.waiting.pop() {
             if !matches!(chunks.free_at(next), Next::None) {
                 self.back.insert(Rank::new(0, next));

@@ -41,6 +41,13 @@ pub(super) struct Will {
     stored: StoredWill,
 }
 
+/// The versions of the retained messages at the first attempt to publish a will.
+#[derive(Clone, Copy)]
+struct Versions {
+    of_all: u64,
+    of_topic: Option<u64>,
+}
+
 impl Will {
     /// Checks that a client may publish its will, before its CONNECT has any effect. A bridge's
     /// state is exempt, because a bridge must be able to connect without that permission.
@@ -116,13 +123,13 @@ impl Will {
     }
 
     /// Tries once to publish the will, with the current permissions of its user. The first attempt
-    /// sets `version` to that of the retained messages, and a newer one ends the attempts.
+    /// sets `first`, so that no later one replaces a newer retained message.
     async fn publish(
         &self,
         door: &MqttDoor,
         principal: Option<&Arc<Principal>>,
         key: &[u8],
-        version: &mut Option<u64>,
+        first: &mut Option<Versions>,
     ) -> Result<(), Refusal> {
         let Read::Packet(packet) = packet::read(&self.stored.packet, PACKET_BYTES_MAX) else {
             return Err(Refusal::BadFrame);
@@ -133,11 +140,11 @@ impl Will {
         };
         if publish.is_retained {
             let retained = door.state.retained().await?;
-            let version = *version.get_or_insert_with(|| retained.version());
-            let current = retained.get(publish.topic, door.state.clock().now_ms());
-            if current.is_some_and(|it| it.version() > version) {
-                let (client_id, topic) = (&self.stored.client_id, publish.topic);
-                tracing::info!(client_id, topic, "skipping a will, because its topic has changed");
+            let (client_id, topic) = (&self.stored.client_id, publish.topic);
+            let of_topic = retained.get(topic, door.state.clock().now_ms()).map(|it| it.version());
+            let first = first.get_or_insert(Versions { of_all: retained.version(), of_topic });
+            if first.of_topic != of_topic && door.state.client_ids().is_held(client_id) {
+                tracing::info!(client_id, topic, "skipping a will, because its client is back");
                 return Ok(());
             }
         }
@@ -164,7 +171,8 @@ impl Will {
         let outcome = if let Err(refusal) = elsewhere {
             Err(refusal)
         } else if publish.is_retained && is_for_topic {
-            let published = retained::publish(door, session, to, &publish, *version).await;
+            let version = first.map(|it| it.of_all);
+            let published = retained::publish(door, session, to, &publish, version).await;
             published.and_then(|outcome| outcome.unwrap_or(Err(Refusal::TooManyInFlight)))
         } else {
             publish_plain(session, to, &publish, &mut turn).await
@@ -243,9 +251,9 @@ impl Will {
             let client_id = &*will.stored.client_id;
             // The shards that have accepted one attempt skip the later ones.
             let key = RandomState::new().hash_one(client_id).to_le_bytes();
-            let mut version = None;
+            let mut first = None;
             while tries > 0 {
-                let published = will.publish(&door, principal.as_ref(), &key, &mut version).await;
+                let published = will.publish(&door, principal.as_ref(), &key, &mut first).await;
                 drop(id_guard.take());
                 tries -= 1;
                 match published {

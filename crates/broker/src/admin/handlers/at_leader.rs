@@ -3,7 +3,7 @@
 use super::lists::{list_fields, object_fields};
 use crate::admin::convert;
 use crate::admin::convert::fields::Record;
-use crate::clock::Stopwatch;
+use crate::delivery::link::Repeats;
 use crate::error::Refused;
 use crate::session::Session;
 use crate::sharding::admin::merged::Merged;
@@ -11,23 +11,19 @@ use courant_engine::Refusal;
 use courant_wire::admin::{Answer, Collection, List, Page, Request};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::time::Duration;
-
-/// How long a request is repeated while the leaders of other shards change.
-const REPEAT_MS_MAX: u64 = 8_000;
-const REPEAT_PAUSE: Duration = Duration::from_millis(50);
 
 crate::delivery::link::calls! {
     /// Runs a request. It and its answer are JSON.
     async fn execute_at(session, request: &str) -> Result<String, Refused> {
         let request = from_json(request)?;
-        let (mut is_repeated, started) = (session.may_be_repeated(), Stopwatch::start());
+        let (mut is_repeated, repeats) = (session.may_be_repeated(), Repeats::start());
         if is_repeated && !is_repeatable(&request)? {
             return Err(Refusal::LeaderChanged.into());
         }
-        // A missing policy has no error of its own.
-        let is_gone = |it: Refusal| {
-            is_removal(&request) && (it.name().starts_with("no-such-") || it == Refusal::BadPolicy)
+        let is_gone = |it: Refusal| match request {
+            // A missing policy has no error of its own.
+            Request::DeletePolicy { .. } => it == Refusal::BadPolicy,
+            _ => is_removal(&request) && it.name().starts_with("no-such-"),
         };
         loop {
             let mut twin = twin_with_links(session)?.filter(|_| !is_nameless(&request));
@@ -36,13 +32,10 @@ crate::delivery::link::calls! {
                 Err(it) if is_repeated && is_gone(it) => return to_json(&Answer::Done),
                 // The links of a twin do not survive a leader change on another shard.
                 Err(Refusal::LeaderChanged)
-                    if twin.is_some()
-                        && started.passed_ms() < REPEAT_MS_MAX
-                        && is_repeatable(&request)? => {}
+                    if twin.is_some() && is_repeatable(&request)? && repeats.try_again().await => {}
                 _ => return to_json(&answer?),
             }
             is_repeated = true;
-            tokio::time::sleep(REPEAT_PAUSE).await;
         }
     }
 

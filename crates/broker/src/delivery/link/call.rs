@@ -16,8 +16,24 @@ use std::time::Duration;
 
 /// The longest wait for one shard's part of a merged result.
 const GATHER_TIME_MAX: Duration = Duration::from_secs(3);
-/// The most leader changes that one repeatable call survives.
-pub(crate) const REPEATS_MAX: usize = 16;
+/// How long a call is repeated while leaders change, and the pause between two attempts.
+const REPEAT_TIME_MAX: Duration = Duration::from_secs(20);
+const REPEAT_PAUSE: Duration = Duration::from_millis(20);
+
+/// The attempts at a call that is safe to repeat after [`Refusal::LeaderChanged`].
+pub(crate) struct Repeats(tokio::time::Instant);
+
+impl Repeats {
+    pub(crate) fn start() -> Self {
+        Self(tokio::time::Instant::now())
+    }
+
+    /// Pauses before the next attempt, or returns false if it is too late for one.
+    pub(crate) async fn try_again(&self) -> bool {
+        tokio::time::sleep(REPEAT_PAUSE).await;
+        self.0.elapsed() < REPEAT_TIME_MAX
+    }
+}
 
 /// The start of an encoded `Err`.
 const ERROR_PREFIX: &[u8] = b"\x81\xa3Err";
@@ -91,13 +107,16 @@ impl Partition {
         namespace: &str,
         request: Request<R>,
     ) -> Result<R, Refusal> {
-        for _ in 0..REPEATS_MAX {
+        let repeats = Repeats::start();
+        loop {
             match self.call(shard, namespace, request.clone()).await {
                 Err(Refusal::LeaderChanged) => {}
                 reply => return reply,
             }
+            if !repeats.try_again().await {
+                return Err(Refusal::LeaderChanged);
+            }
         }
-        self.call(shard, namespace, request).await
     }
 
     /// Calls a method in parallel on those of `shards` that are not this one. A shard without a

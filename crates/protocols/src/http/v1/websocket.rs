@@ -383,6 +383,7 @@ impl Client<Names> {
                 self.session.unsubscribe(tag).map_err(|it| Problem::about(it, &subscription))?;
                 // Messages that are on their way from another shard still need the name.
                 self.session.sync_links().await;
+                self.session.commit_deletions().await;
                 self.format.remove(tag);
             }
             "prefetch" | "credit" => {
