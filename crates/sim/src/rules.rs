@@ -37,7 +37,6 @@ pub(crate) enum Exception {
     ShortBreakClosesConnections,
     /// An auto-delete queue or exchange can remain if its last user leaves during a fault.
     AutoDeleteRemains,
-
     /// A native transaction fails if its queues are on several shards.
     CrossShardCommit,
     /// A client that sends DISCONNECT during an election can have its will published.
@@ -48,4 +47,14 @@ pub(crate) enum Exception {
     RepeatedDeletionSucceeds,
     /// The cancel of a message fails if it runs during a leader change, and closes its connection.
     CancelFailsAtLeaderChange,
+    /// A series of short terms closes the connections whose requests have waited all that time.
+    ShortTermsCloseConnections,
+    /// A subscription that is repeated at a new leader ends its otherwise unbound auto-delete
+    /// exchange, and then fails.
+    RepeatedSubscriptionEndsExchange,
+    /// A new leader does not know who has polled a subscriber, so it does not bind that subscriber
+    /// to its topic again.
+    PollIsForgotten,
+    /// A dead letter for another shard can also return to its queue at a leader change.
+    DeadLetterReturns,
 }

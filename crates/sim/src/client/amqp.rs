@@ -203,7 +203,6 @@ impl Dialect for Amqp {
                 Ok(MAIN)
             }
             ("QUIT", _) => Ok(quit(bytes)),
-
             ("SUB", Some(_)) => Err(Reply::error("subscription-exists")),
             ("SUB", None) => Ok(self.subscribe(command, bytes)),
             ("UNSUB", None) => Err(Reply::error("no-such-subscription")),

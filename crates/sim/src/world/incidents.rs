@@ -26,6 +26,10 @@ struct Leadership {
     led_at_ms: u64,
     vacant_at_ms: u64,
     settled_at_ms: u64,
+    /// The last time at which it had been without a leader for [`OUTAGE_MS`].
+    outage_at_ms: Option<u64>,
+    /// The last time at which it had been without a settled one for [`UNREST_MS`].
+    unrest_at_ms: Option<u64>,
 }
 
 /// A fault, from its start until the system has recovered.
@@ -42,8 +46,6 @@ pub(super) struct Incident {
 pub(crate) struct Incidents {
     pub(super) all: Mutex<Vec<Incident>>,
     leaderships: Mutex<BTreeMap<u16, Leadership>>,
-    /// The last time at which each shard had been without a leader for [`OUTAGE_MS`].
-    outages: Mutex<BTreeMap<u16, u64>>,
     /// The last time at which the home of each node has lost a stream to a leader that runs on.
     breaks: Mutex<BTreeMap<usize, u64>>,
 }
@@ -60,8 +62,10 @@ impl Incidents {
             return;
         }
         last.vacant_at_ms = now;
-        if now >= last.led_at_ms + OUTAGE_MS || now >= last.settled_at_ms + UNREST_MS {
-            self.outages.lock().insert(shard, now);
+        if now >= last.led_at_ms + OUTAGE_MS {
+            last.outage_at_ms = Some(now);
+        } else if now >= last.settled_at_ms + UNREST_MS {
+            last.unrest_at_ms = Some(now);
         }
     }
 
@@ -113,8 +117,16 @@ impl Incidents {
     ) -> bool {
         let recent = self.since(ms);
         let is_down = |it: &Incident| it.server == server && it.kind.ends_process();
-        let is_outage = |(shard, at_ms): (&u16, &u64)| uses(*shard) && at_ms + AFTERMATH_MS >= ms;
-        if recent.iter().any(is_down) || self.outages.lock().iter().any(is_outage) {
+        let had = |at_ms: fn(&Leadership) -> Option<u64>| {
+            let all = self.leaderships.lock();
+            let mut times = all.iter().filter(|it| uses(*it.0)).filter_map(|it| at_ms(it.1));
+            times.any(|it| it + AFTERMATH_MS >= ms)
+        };
+        if recent.iter().any(is_down) || had(|it| it.outage_at_ms) {
+            return true;
+        }
+        if had(|it| it.unrest_at_ms) {
+            trace::excuse(Exception::ShortTermsCloseConnections);
             return true;
         }
         let is_absent = |it: &Incident| it.server == server && it.kind.hides_node();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::script::{ATTEMPTS, Fate, Job, Script};
 use crate::client::{Delivery, field};
 use crate::plan::Feature;
-use crate::rules::Rule;
+use crate::rules::{Exception, Rule};
 use crate::trace;
 use crate::world::World;
 use crate::world::faults::FaultKind;
@@ -180,7 +180,7 @@ impl Ledger {
                 other.delivery.at_ms > first.delivery.at_ms && !other.delivery.is_flagged;
             // A job that was about to leave the queue returns if its broker ends first.
             let may_return = earlier.may_expire_or_overflow(script)
-                && world.incidents.has_any_since(0, FaultKind::ends_brokers);
+                && world.incidents.has_any_since(earlier.sent_at_ms, FaultKind::ends_brokers);
             if is_overtaken && earlier.option("ordering").is_none() && !may_return {
                 if priority(history) <= priority(earlier) {
                     fail(Rule::Safety, name, &format!("has overtaken {}", earlier.job.name));
@@ -228,9 +228,15 @@ impl Ledger {
             .iter()
             .any(|it| it.starts_with("max_attempts") || it.starts_with("dead_letter"));
         let may_be_discarded = !keeps_dead && history.has(&[Response::Rejected]);
-        if dead.len() > 1
-            || !dead.is_empty() && history.has(&[Response::Committed]) && !history.may_be_canceled
+        let is_also_acked =
+            !dead.is_empty() && history.has(&[Response::Committed]) && !history.may_be_canceled;
+        if is_also_acked
+            && script.dead[..2] != script.queue[..2]
+            && world.incidents.has_any_since(history.sent_at_ms, FaultKind::ends_brokers)
         {
+            return trace::excuse(Exception::DeadLetterReturns);
+        }
+        if dead.len() > 1 || is_also_acked {
             fail(Rule::Safety, name, "has ended twice");
         }
         if let Some(letter) = dead.first() {

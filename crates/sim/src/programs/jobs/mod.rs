@@ -21,7 +21,6 @@ use crate::host::{below, now_ms, sleep_ms};
 use crate::plan::Feature;
 use crate::rules::Rule;
 use crate::trace;
-
 use ledger::{Attempt, History, Ledger, Publish, Remains, Response};
 use script::{Job, Operation, Producer};
 

@@ -25,6 +25,8 @@ use side::{Interrupted, Received, Side};
 
 /// The longest time in which a broker deletes an unused exchange, even on a slow disk.
 const DELETION_MS_MAX: u64 = 3_000;
+/// The longest time in which a consumer learns that another client has deleted its queue.
+const CANCEL_MS_MAX: u64 = 200;
 
 /// The steps that have used one set of names.
 struct Round<'a> {
@@ -37,6 +39,8 @@ struct Round<'a> {
     missable: BTreeSet<String>,
     /// The names that have been declared as auto-delete.
     auto_delete: BTreeSet<String>,
+    /// The first time at which a client has polled the subscriber of a topic.
+    polled_at_ms: Option<u64>,
 }
 
 /// Returns the names and the bodies in some text.
@@ -88,6 +92,18 @@ impl Round<'_> {
                 return Err(Interrupted);
             }
         }
+        if matches!(step, Step::Drain(_, queue, _) if queue.ends_with("/s")) {
+            self.polled_at_ms.get_or_insert(start_ms);
+        }
+        let has_changed = |ms| self.world.incidents.has_any_since(ms, FaultKind::ends_brokers);
+        if text.contains("DECLARE topic:") && self.polled_at_ms.is_some_and(has_changed) {
+            let (seen, expected) = self.lists().await?;
+            let mut missing = expected.iter().filter(|it| !seen.contains(it)).peekable();
+            if missing.peek().is_some() && missing.all(|it| it.contains("/s ")) {
+                trace::excuse(Exception::PollIsForgotten);
+                return Err(Interrupted);
+            }
+        }
         Ok(())
     }
 
@@ -104,6 +120,9 @@ impl Round<'_> {
         } else {
             let expected = self.reference.run(step).await?;
             involved.extend(expected.iter().flat_map(|it| words(it)));
+            if expected == ["no-such-subscription"] {
+                sleep_ms(CANCEL_MS_MAX).await;
+            }
             let mut seen = self.tested.run(step).await?;
             // Another client has deleted the queue, and the CANCEL is still on its way.
             while seen == ["subscription-exists"] && seen != expected {
@@ -111,7 +130,9 @@ impl Round<'_> {
                 sleep_ms(100).await;
                 seen = self.tested.run(step).await?;
             }
-            if seen == ["OK"] && expected == ["no-such-subscription"] {
+            // A fault can delay that CANCEL beyond the pause above.
+            let is_calm = !self.world.incidents.has_any_since(start_ms, |_| true);
+            if !is_calm && seen == ["OK"] && expected == ["no-such-subscription"] {
                 seen.clone_from(&expected);
             }
             (seen, expected)
@@ -166,6 +187,16 @@ impl Round<'_> {
                     && had(FaultKind::ends_brokers) =>
             {
                 Some(Exception::RepeatedDeletionSucceeds)
+            }
+            Step::Request(_, line)
+                if line.starts_with("SUB exchange:")
+                    && seen == ["no-such-exchange"]
+                    && words(line).any(|it| {
+                        self.auto_delete.contains(&it.replace('@', &self.tested.tag))
+                    })
+                    && had(FaultKind::ends_brokers) =>
+            {
+                Some(Exception::RepeatedSubscriptionEndsExchange)
             }
             _ => None,
         }
@@ -282,6 +313,7 @@ pub(super) async fn run(stage: &Stage, reference: &'static World, number: usize,
             uncertain: BTreeSet::new(),
             missable: BTreeSet::new(),
             auto_delete: BTreeSet::new(),
+            polled_at_ms: None,
         };
         for step in script.setup.iter().chain(steps.by_ref()) {
             if round.step(step).await.is_err() {
