@@ -122,6 +122,24 @@ impl Will {
         }
     }
 
+    /// Returns true, and logs that, if the client is back and the retained message of the topic has
+    /// changed since the first attempt.
+    async fn is_outdated(
+        &self,
+        door: &MqttDoor,
+        topic: &str,
+        first: &mut Option<Versions>,
+    ) -> Result<bool, Refusal> {
+        let (retained, client_id) = (door.state.retained().await?, &self.stored.client_id);
+        let of_topic = retained.get(topic, door.state.clock().now_ms()).map(|it| it.version());
+        let first = first.get_or_insert(Versions { of_all: retained.version(), of_topic });
+        let is_outdated = first.of_topic != of_topic && door.state.client_ids().is_held(client_id);
+        if is_outdated {
+            tracing::info!(client_id, topic, "skipping a will, because its client is back");
+        }
+        Ok(is_outdated)
+    }
+
     /// Tries once to publish the will, with the current permissions of its user. The first attempt
     /// sets `first`, so that no later one replaces a newer retained message.
     async fn publish(
@@ -138,15 +156,8 @@ impl Will {
             id: 0,
             ..Publish::read(&packet, Version::V5).map_err(|_| Refusal::BadFrame)?
         };
-        if publish.is_retained {
-            let retained = door.state.retained().await?;
-            let (client_id, topic) = (&self.stored.client_id, publish.topic);
-            let of_topic = retained.get(topic, door.state.clock().now_ms()).map(|it| it.version());
-            let first = first.get_or_insert(Versions { of_all: retained.version(), of_topic });
-            if first.of_topic != of_topic && door.state.client_ids().is_held(client_id) {
-                tracing::info!(client_id, topic, "skipping a will, because its client is back");
-                return Ok(());
-            }
+        if publish.is_retained && self.is_outdated(door, publish.topic, first).await? {
+            return Ok(());
         }
         let mut turn = door.will_turns.acquire().await.ok();
         let Some(mut session) = self.session(door, principal, publish.topic)? else {

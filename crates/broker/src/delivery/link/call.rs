@@ -20,6 +20,21 @@ const GATHER_TIME_MAX: Duration = Duration::from_secs(3);
 const REPEAT_TIME_MAX: Duration = Duration::from_secs(20);
 const REPEAT_PAUSE: Duration = Duration::from_millis(20);
 
+/// The reply of a method that is safe to repeat. A leader can still reply as its term ends.
+pub(crate) trait RepeatableReply: DeserializeOwned {
+    fn is_leader_change(&self) -> bool {
+        false
+    }
+}
+
+impl<T: DeserializeOwned> RepeatableReply for Option<T> {}
+
+impl<T: DeserializeOwned> RepeatableReply for Result<T, Refusal> {
+    fn is_leader_change(&self) -> bool {
+        matches!(self, Err(Refusal::LeaderChanged))
+    }
+}
+
 /// The attempts at a call that is safe to repeat after [`Refusal::LeaderChanged`].
 pub(crate) struct Repeats(tokio::time::Instant);
 
@@ -101,7 +116,7 @@ impl Partition {
     }
 
     /// Like [`Self::call`], for a method that is safe to repeat. It continues at the next leader.
-    pub(crate) async fn call_repeatable<R: DeserializeOwned>(
+    pub(crate) async fn call_repeatable<R: RepeatableReply>(
         &self,
         shard: u16,
         namespace: &str,
@@ -111,6 +126,7 @@ impl Partition {
         loop {
             match self.call(shard, namespace, request.clone()).await {
                 Err(Refusal::LeaderChanged) => {}
+                Ok(reply) if reply.is_leader_change() => {}
                 reply => return reply,
             }
             if !repeats.try_again().await {

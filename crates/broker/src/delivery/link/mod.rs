@@ -21,7 +21,9 @@ mod sample;
 pub(crate) mod signature;
 pub(crate) mod stream;
 
-pub(crate) use call::{Handler, Repeats, Reply, Request, calls, decode, decode_reply, encode};
+pub(crate) use call::{
+    Handler, RepeatableReply, Repeats, Reply, Request, calls, decode, decode_reply, encode,
+};
 pub(crate) use hello::{Hello, Permissions};
 
 use crate::clock::Clocks;

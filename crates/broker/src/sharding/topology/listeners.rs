@@ -6,7 +6,7 @@
 //!
 //! The remote methods check no permission, because shards call them over their own links.
 
-use crate::delivery::link::Request;
+use crate::delivery::link::{RepeatableReply, Request};
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::sharding::partition::Boxed;
@@ -14,7 +14,6 @@ use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::partition::ShardSet;
 use courant_engine::{ExchangeId, ExchangeKind, ExchangeOptions, Original, Refusal, Topology};
 use futures_util::future::join_all;
-use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,7 +58,7 @@ impl Shard {
 
 impl Session {
     /// Calls a method on another shard with all permissions. A link's session can do that too.
-    fn ask_shard<R: DeserializeOwned + Send + 'static>(
+    fn ask_shard<R: RepeatableReply + Send + 'static>(
         &self,
         shard: u16,
         request: Request<R>,
@@ -73,7 +72,7 @@ impl Session {
     }
 
     /// Like [`Self::ask_shard`], on the owner of a name.
-    pub(crate) fn ask_owner<R: DeserializeOwned + Send + 'static>(
+    pub(crate) fn ask_owner<R: RepeatableReply + Send + 'static>(
         &self,
         name: &str,
         request: Request<R>,
