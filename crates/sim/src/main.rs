@@ -55,7 +55,8 @@ struct Arguments {
     #[arg(long, value_name = "COUNT")]
     seeds: Option<NonZero<u32>>,
     /// The first seed of a campaign
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = value_parser!(u64).range(..1 << 63))]
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    #[arg(value_parser = value_parser!(u64).range(..1 << 63))]
     from: u64,
     /// The number of runs at a time [default: the number of cores]
     #[arg(long, value_name = "COUNT")]

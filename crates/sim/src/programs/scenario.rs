@@ -91,7 +91,9 @@ impl Step {
                 Self::Request { by: client(by)?, command, expected, repeats: verb == "repeats" }
             }
             [by, "<", _, ..] => Self::Receive { by: client(by)?, expected: words[2..].join(" ") },
-            _ => bail!("crates/sim/src/programs/scenario.rs lists the valid lines"),
+            _ => bail!(
+                "a line must have connects, >, repeats or <, or start with shards, fault or heal"
+            ),
         })
     }
 }

@@ -1,6 +1,7 @@
 //! What the clients have seen of each job, and the rules that this history must keep.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use super::script::{ATTEMPTS, Fate, Job, Script};
 use crate::client::{Delivery, field};
@@ -181,13 +182,25 @@ impl Ledger {
             // A job that was about to leave the queue returns if its broker ends first.
             let may_return = earlier.may_expire_or_overflow(script)
                 && world.incidents.has_any_since(earlier.sent_at_ms, FaultKind::ends_brokers);
-            if is_overtaken && earlier.option("ordering").is_none() && !may_return {
+            let waited = earlier.sent_at_ms..=first.delivery.at_ms;
+            if is_overtaken
+                && earlier.option("ordering").is_none()
+                && !may_return
+                && !self.has_broken_consumer(&waited)
+            {
                 if priority(history) <= priority(earlier) {
                     fail(Rule::Safety, name, &format!("has overtaken {}", earlier.job.name));
                 }
                 trace::reach(Feature::Priorities);
             }
         }
+    }
+
+    /// Returns true if a connection that broke had deliveries in a period. It can have held more,
+    /// which were never sent and therefore return without a flag.
+    fn has_broken_consumer(&self, period: &RangeInclusive<u64>) -> bool {
+        let mut attempts = self.jobs.iter().flat_map(|it| &it.attempts);
+        attempts.any(|it| self.is_broken[it.connection] && period.contains(&it.delivery.at_ms))
     }
 
     /// A job is not delivered while an earlier one with its key is in the queue.

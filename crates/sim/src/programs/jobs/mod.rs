@@ -24,6 +24,9 @@ use crate::trace;
 use ledger::{Attempt, History, Ledger, Publish, Remains, Response};
 use script::{Job, Operation, Producer};
 
+/// How long a message that has just been moved can have the status `leaving`.
+const LEAVING_MS_MAX: u64 = 1_000;
+
 struct App<'a> {
     stage: &'a Stage,
     script: &'a Script,
@@ -178,16 +181,12 @@ impl App<'_> {
         let jobs = self.ledger.borrow().jobs.clone();
         for History { job, publish, .. } in jobs {
             let Publish::Confirmed(Some(id)) = publish else { continue };
-            let reply =
-                operator.require(&format!(r#"ADMIN {{"op":"message_status","id":"{id}"}}"#)).await;
-            let state = reply
-                .items
-                .concat()
-                .split(r#""state":""#)
-                .nth(1)
-                .and_then(|it| it.split('"').next())
-                .map(str::to_owned);
-            statuses.insert(job.name, state.unwrap_or_default());
+            let mut status = status_of(operator, &id).await;
+            if status == "leaving" {
+                sleep_ms(LEAVING_MS_MAX).await;
+                status = status_of(operator, &id).await;
+            }
+            statuses.insert(job.name, status);
         }
         if self.script.stores_results() {
             for delivery in operator.list_messages(output).await {
@@ -229,6 +228,13 @@ impl App<'_> {
         }
         Remains { dead: letters, retained, statuses }
     }
+}
+
+async fn status_of(operator: &mut Operator, id: &str) -> String {
+    let reply = operator.require(&format!(r#"ADMIN {{"op":"message_status","id":"{id}"}}"#)).await;
+    let json = reply.items.concat();
+    let state = json.split(r#""state":""#).nth(1).and_then(|it| it.split('"').next());
+    state.unwrap_or_default().to_owned()
 }
 
 pub(super) async fn run(stage: &Stage, script: &Script) {
