@@ -132,6 +132,8 @@ impl Session {
             allowed => allowed?,
         }
         match self.change(Topology::DeleteQueue { name, if_empty, if_unused }).await {
+            // The previous leader may have deleted it for this very request.
+            Err(Refusal::NoSuchQueue) if self.may_be_repeated() => Ok(()),
             Err(Refusal::NoSuchQueue) => Err(Refusal::NoSuchSubscriber),
             done => done,
         }

@@ -70,11 +70,13 @@ impl Session {
         }
         let alone = shard.lock_listeners().await?;
         let is_same = shard.lock().engine.original(self.id, name)?.id == id;
-        if is_same && self.remove_listeners(name, true).await? {
+        let is_unused = is_same && self.remove_listeners(name, true).await?;
+        let routes_version = shard.routes.changes();
+        if is_unused {
             self.change_one(Topology::DeleteExchange { name, if_unused: true }).await?;
         }
         drop(alone);
-        self.report_routes().await
+        self.report_removal(routes_version).await
     }
 }
 
