@@ -120,10 +120,11 @@ impl Draw {
         shard
     }
 
-    /// Like [`Self::shard`], but avoids one shard. There must be at least two.
+    /// Draws another shard than `avoided`, which then gets a large share of the faults. There must
+    /// be at least two shards.
     pub(crate) fn shard_except(&mut self, avoided: u16) -> u16 {
         let shard = self.pick(&(0..self.shards).filter(|it| *it != avoided).collect::<Vec<_>>());
-        self.used_shards.push(shard);
+        self.used_shards.extend([shard; 8]);
         shard
     }
 
