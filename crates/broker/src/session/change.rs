@@ -50,10 +50,10 @@ impl Session {
     pub fn commit_deletions(&mut self) -> Boxed<'_, ()> {
         Box::pin(async move {
             for _ in 0..CASCADE_MAX {
-                if !self.shard.lock().engine.has_pending_deletions() || self.must_pace_settles() {
+                if !self.shard.lock().engine.has_pending_deletions() {
                     return;
                 }
-                let Ok(ticket) = self.retry_append(Self::settles_synced).await else { return };
+                let ticket = self.settles_queued(Urgency::Now).await;
                 _ = self.outbox.committed(ticket).await;
             }
         })

@@ -167,15 +167,15 @@ impl Session {
         (Some(outcome_log), outcomes)
     }
 
-    /// Returns a ticket that covers all acks so far, without hastening their commit. On a full
-    /// disk, where acks are written rarely, it covers none.
-    pub(crate) async fn settles_queued(&mut self) -> Ticket {
+    /// Returns a ticket that covers all acks on this shard so far. On a full disk, where acks are
+    /// written rarely, it covers none.
+    pub(crate) async fn settles_queued(&mut self, urgency: Urgency) -> Ticket {
         let logged = self.retry_append(|it| {
             let mut state = it.shard.lock_intact()?;
             if state.settle_pace.is_disk_full {
                 return Err(Refusal::DiskFull);
             }
-            let ticket = it.shard.log_settles(&mut state, Urgency::Soon)?;
+            let ticket = it.shard.log_settles(&mut state, urgency)?;
             state.wait(ticket, &it.outbox);
             Ok(ticket)
         });

@@ -94,7 +94,7 @@ pub(crate) async fn exchange(
     // An exchange from another protocol or an earlier release has its alternate among its options.
     let alternate = wanted.alternate.as_ref().map(Name::as_str);
     let stand_in = alternate.map(|alternate| format!("{STAND_IN}{alternate}"));
-    if exists && extras_of(session, name).await.is_none() {
+    if exists && extras_of(session, name).await?.is_none() {
         options.alternate = stand_in.as_deref();
         if session.routed().exchange_difference(name, options).await.is_some() {
             options.alternate = alternate;
@@ -102,12 +102,10 @@ pub(crate) async fn exchange(
     }
     match session.declare_exchange_with(name, options, &wanted).await {
         Ok(true) => connect_stand_in(session, name).await.map(|()| true),
-        Ok(false) => match session.routed().probe_exchange(name).await {
-            Ok((there, _)) if there.durable.is_some() => difference(&wanted, &there)
-                .map_or(Ok(false), |it| Err(inequivalent(it, "exchange", name))),
-            Err(it @ (Refusal::NoLeader | Refusal::LeaderChanged)) => Err(Problem::about(it, name)),
-            _ => Ok(false),
-        },
+        Ok(false) => {
+            let differs = extras_of(session, name).await?.and_then(|it| difference(&wanted, &it));
+            differs.map_or(Ok(false), |it| Err(inequivalent(it, "exchange", name)))
+        }
         Err(it) if matches!(it.refusal, Refusal::DeclaredOtherwise | Refusal::NoSuchExchange) => {
             let argument = match session.routed().exchange_difference(name, options).await {
                 Some("kind") | None => "type",
@@ -121,9 +119,12 @@ pub(crate) async fn exchange(
 }
 
 /// Returns the AMQP options of an exchange, if it was declared with any.
-async fn extras_of(session: &mut Session, name: &str) -> Option<ExchangeExtras> {
-    let (extras, _) = session.routed().probe_exchange(name).await.ok()?;
-    extras.durable.is_some().then_some(extras)
+async fn extras_of(session: &mut Session, name: &str) -> Result<Option<ExchangeExtras>, Problem> {
+    match session.routed().probe_exchange(name).await {
+        Ok((extras, _)) => Ok(extras.durable.is_some().then_some(extras)),
+        Err(it @ (Refusal::NoLeader | Refusal::LeaderChanged)) => Err(Problem::about(it, name)),
+        Err(_) => Ok(None),
+    }
 }
 
 /// Creates an exchange if it is one of the [`BUILT_IN`] ones and belongs to another shard.

@@ -116,7 +116,7 @@ impl Server {
             // If this fails, the outcomes end with the home or the term.
             let _ = append(shard, &[record]).await;
         }
-        let ticket = self.session.settles_queued().await;
+        let ticket = self.session.settles_queued(Urgency::Soon).await;
         let _ = self.session.outbox().committed(ticket).await;
     }
 
@@ -261,7 +261,7 @@ impl Server {
         let id = fields.u64()?;
         let after = match fields.u8()? {
             barrier::HANDLED => Ticket::default(),
-            barrier::COMMITTED_SOON => self.session.settles_queued().await,
+            barrier::COMMITTED_SOON => self.session.settles_queued(Urgency::Soon).await,
             _ => {
                 let logged = self.session.settles_logged().await;
                 logged.map_err(|refusal| self.session.outbox().close(refusal)).ok()?

@@ -16,8 +16,10 @@ use std::time::Duration;
 
 /// The longest wait for one shard's part of a merged result.
 const GATHER_TIME_MAX: Duration = Duration::from_secs(3);
-/// How long a call is repeated while leaders change, and the pause between two attempts.
-const REPEAT_TIME_MAX: Duration = Duration::from_secs(20);
+/// How long a call is repeated while leaders change. A report that times out has the same error,
+/// but takes longer than this, and so is not repeated.
+const REPEAT_TIME_MAX: Duration = Duration::from_secs(8);
+/// The pause between two attempts.
 const REPEAT_PAUSE: Duration = Duration::from_millis(20);
 
 /// The reply of a method that is safe to repeat. A leader can still reply as its term ends.
