@@ -191,6 +191,10 @@ impl Ready {
     /// Returns true if somebody else works on a key. Then the message waits for it.
     pub(crate) fn has_to_wait(&mut self, key: u64, position: Position) -> bool {
         let Some(there) = self.keys.get_mut(&key) else { return false };
+        // A restored delivery that has been requeued waits for the others.
+        if there.holder == Some(position) && !there.restored.is_empty() {
+            there.holder = there.restored.pop();
+        }
         let is_busy = there.holder.is_some_and(|holder| holder != position);
         if is_busy {
             there.restored.retain(|it| *it != position);
@@ -255,5 +259,21 @@ fn choose(
         }
         Next::Cold(absent) if is_first(Rank::new(priority, absent.position)) => Err(absent.page),
         _ => Ok(back),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Position, Ready};
+
+    #[test]
+    fn a_requeued_delivery_waits_for_another_restored_one_with_its_key() {
+        for (requeued, unacked) in [(1, 2), (2, 1)] {
+            let mut ready = Ready::default();
+            ready.restore_key(7, Position(1));
+            ready.restore_key(7, Position(2));
+            assert!(ready.has_to_wait(7, Position(requeued)));
+            assert_eq!(ready.holder(7), Some(Position(unacked)));
+        }
     }
 }
