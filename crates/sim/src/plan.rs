@@ -120,11 +120,12 @@ impl Draw {
         shard
     }
 
-    /// Draws another shard than `avoided`, which then gets a large share of the faults. There must
+    /// Draws any shard but `avoided`, and aims a large share of the faults at the result. There must
     /// be at least two shards.
     pub(crate) fn shard_except(&mut self, avoided: u16) -> u16 {
+        const WEIGHT: usize = 8;
         let shard = self.pick(&(0..self.shards).filter(|it| *it != avoided).collect::<Vec<_>>());
-        self.used_shards.extend([shard; 8]);
+        self.used_shards.extend([shard; WEIGHT]);
         shard
     }
 

@@ -30,7 +30,8 @@ pub(crate) const PATIENCE_MS: u64 = 30_000;
 /// The longest delay of a request that does not need the shard that has stopped.
 pub(crate) const UNRELATED_MS_MAX: u64 = 6_000;
 
-/// A known difference from a standalone broker, which the checks excuse. This list may only shrink.
+/// A known difference from a standalone broker, which the checks excuse. No change to the broker
+/// may add one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exception {
     /// A short break between two nodes closes the connections of the node that does not lead.

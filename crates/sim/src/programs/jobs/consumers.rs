@@ -1,7 +1,7 @@
 //! The workers, and the collector of their outputs.
 
 use super::App;
-use super::ledger::{Attempt, Response};
+use super::ledger::{Attempt, Lifetime, Response};
 use super::script::{Fate, Style, Worker};
 use crate::client::{Client, Delivery, Endpoint, Lost, Protocol};
 use crate::host::{below, now_ms, sleep_ms};
@@ -27,11 +27,12 @@ impl<'a> Connection<'a> {
     async fn subscribe(app: &'a App<'a>, endpoint: Endpoint, name: &str, words: &str) -> Self {
         loop {
             let mut client = Client::connect(app.stage.world, endpoint, name).await;
+            let opened_at_ms = now_ms();
             let reply = client.request(&format!("SUB {words} sub_id:s")).await;
             if reply.is_ok_and(|it| it.is_ok()) {
-                let is_broken = &mut app.ledger.borrow_mut().is_broken;
-                is_broken.push(false);
-                return Self { app, client, number: is_broken.len() - 1, hanging: Vec::new() };
+                let connections = &mut app.ledger.borrow_mut().connections;
+                connections.push(Lifetime { opened_at_ms, broken_at_ms: None });
+                return Self { app, client, number: connections.len() - 1, hanging: Vec::new() };
             }
             sleep_ms(POSTPONE_MS).await;
         }
@@ -60,7 +61,8 @@ impl<'a> Connection<'a> {
     /// Ends the connection, and returns the deliveries that it has not handled.
     async fn close(mut self, is_clean: bool) -> Vec<Attempt> {
         let is_clean = is_clean && self.client.quit().await.is_ok();
-        self.app.ledger.borrow_mut().is_broken[self.number] = !is_clean;
+        self.app.ledger.borrow_mut().connections[self.number].broken_at_ms =
+            (!is_clean).then(now_ms);
         self.client.take_received().into_iter().map(|it| self.attempt(it)).collect()
     }
 }

@@ -1,18 +1,19 @@
 //! What the clients have seen of each job, and the rules that this history must keep.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 
 use super::script::{ATTEMPTS, Fate, Job, Script};
 use crate::client::{Delivery, field};
 use crate::plan::Feature;
-use crate::rules::{Exception, Rule};
+use crate::rules::{Exception, PATIENCE_MS, Rule};
 use crate::trace;
 use crate::world::World;
 use crate::world::faults::FaultKind;
 
 /// The largest difference between the engine times of two leaders.
 const CLOCK_TOLERANCE_MS: u64 = 50;
+/// The longest time in which both sides notice that a connection has ended, without faults.
+const NOTICE_MS_MAX: u64 = 200;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) enum Publish {
@@ -58,12 +59,19 @@ pub(super) struct History {
     pub(super) may_be_canceled: bool,
 }
 
+/// The times of one connection of a consumer.
+#[derive(Debug)]
+pub(super) struct Lifetime {
+    pub(super) opened_at_ms: u64,
+    /// The time at which the client has seen it end without a clean close.
+    pub(super) broken_at_ms: Option<u64>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     /// In the order of their publishes.
     pub(super) jobs: Vec<History>,
-    /// For each consumer's connection, whether it has ended without a clean close.
-    pub(super) is_broken: Vec<bool>,
+    pub(super) connections: Vec<Lifetime>,
     /// The deliveries of each output. Its body is the job's name, a dot and a number.
     pub(super) outputs: BTreeMap<String, Vec<Attempt>>,
     /// The outputs that have been committed together with their acks, on one shard.
@@ -135,7 +143,7 @@ impl Ledger {
         let may_return = |it: &&Attempt| match it.response {
             Response::Failed | Response::Postponed => true,
             Response::Committed => false,
-            _ => self.is_broken[it.connection],
+            _ => self.is_broken(it),
         };
         if attempts.len() > 1 + attempts.iter().filter(may_return).count() {
             fail(
@@ -182,11 +190,10 @@ impl Ledger {
             // A job that was about to leave the queue returns if its broker ends first.
             let may_return = earlier.may_expire_or_overflow(script)
                 && world.incidents.has_any_since(earlier.sent_at_ms, FaultKind::ends_brokers);
-            let waited = earlier.sent_at_ms..=first.delivery.at_ms;
             if is_overtaken
                 && earlier.option("ordering").is_none()
                 && !may_return
-                && !self.has_broken_consumer(&waited)
+                && !self.may_have_been_held(world, earlier, other, first)
             {
                 if priority(history) <= priority(earlier) {
                     fail(Rule::Safety, name, &format!("has overtaken {}", earlier.job.name));
@@ -196,17 +203,33 @@ impl Ledger {
         }
     }
 
-    /// Returns true if a connection that broke had deliveries in a period. It can have held more,
-    /// which were never sent and therefore return without a flag.
-    fn has_broken_consumer(&self, period: &RangeInclusive<u64>) -> bool {
-        let mut attempts = self.jobs.iter().flat_map(|it| &it.attempts);
-        attempts.any(|it| self.is_broken[it.connection] && period.contains(&it.delivery.at_ms))
+    fn is_broken(&self, attempt: &Attempt) -> bool {
+        self.connections[attempt.connection].broken_at_ms.is_some()
+    }
+
+    /// Returns true if another connection can have held a job while `overtaking` was delivered, and
+    /// broke before the job's `late` delivery. A job that was never sent returns without a flag.
+    fn may_have_been_held(
+        &self,
+        world: &World,
+        job: &History,
+        late: &Attempt,
+        overtaking: &Attempt,
+    ) -> bool {
+        let has_faults = world.incidents.has_any_since(job.sent_at_ms, |_| true);
+        let notice_ms = if has_faults { PATIENCE_MS } else { NOTICE_MS_MAX };
+        let period = job.sent_at_ms.saturating_sub(notice_ms)..=late.delivery.at_ms + notice_ms;
+        self.connections.iter().enumerate().any(|(number, it)| {
+            number != late.connection
+                && it.opened_at_ms <= overtaking.delivery.at_ms
+                && it.broken_at_ms.is_some_and(|ms| period.contains(&ms))
+        })
     }
 
     /// A job is not delivered while an earlier one with its key is in the queue.
     fn check_key_order(&self, script: &Script, earlier: &History, later: &History) {
         trace::reach(Feature::OrderingKeys);
-        let Some(first) = later.attempts.iter().find(|it| !self.is_broken[it.connection]) else {
+        let Some(first) = later.attempts.iter().find(|it| !self.is_broken(it)) else {
             return;
         };
         let is_done = |it: &Attempt| {
@@ -216,7 +239,7 @@ impl Ledger {
         let comes_again = earlier
             .attempts
             .iter()
-            .any(|it| it.delivery.at_ms > first.delivery.at_ms && !self.is_broken[it.connection]);
+            .any(|it| it.delivery.at_ms > first.delivery.at_ms && !self.is_broken(it));
         if !may_be_gone && !earlier.attempts.iter().any(is_done)
             || comes_again && !earlier.may_be_canceled
         {
@@ -243,13 +266,10 @@ impl Ledger {
         let may_be_discarded = !keeps_dead && history.has(&[Response::Rejected]);
         let is_also_acked =
             !dead.is_empty() && history.has(&[Response::Committed]) && !history.may_be_canceled;
-        if is_also_acked
+        let has_returned = is_also_acked
             && script.dead[..2] != script.queue[..2]
-            && world.incidents.has_any_since(history.sent_at_ms, FaultKind::ends_brokers)
-        {
-            return trace::excuse(Exception::DeadLetterReturns);
-        }
-        if dead.len() > 1 || is_also_acked {
+            && world.incidents.has_any_since(history.sent_at_ms, FaultKind::ends_brokers);
+        if dead.len() > 1 || is_also_acked && !has_returned {
             fail(Rule::Safety, name, "has ended twice");
         }
         if let Some(letter) = dead.first() {
@@ -261,7 +281,8 @@ impl Ledger {
                 // A broken connection can hide attempts.
                 _ => {
                     (history.job.fate != Fate::Succeeds || history.has(&[Response::Failed]))
-                        && (history.attempts.len() >= ATTEMPTS || self.is_broken.contains(&true))
+                        && (history.attempts.len() >= ATTEMPTS
+                            || self.connections.iter().any(|it| it.broken_at_ms.is_some()))
                 }
             };
             if !has_reason {
@@ -290,6 +311,9 @@ impl Ledger {
         }
         if outputs.iter().filter(|it| self.atomic_outputs.contains(**it)).count() > 1 {
             fail(Rule::Safety, name, "was committed twice");
+        }
+        if has_returned {
+            return trace::excuse(Exception::DeadLetterReturns);
         }
         Self::check_records(
             world,

@@ -10,7 +10,7 @@ mod side;
 
 pub(crate) use script::Script;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Stage;
 use crate::client::{Client, Command, Endpoint, Operator, Protocol, check_patience, field};
@@ -39,8 +39,8 @@ struct Round<'a> {
     missable: BTreeSet<String>,
     /// The names that have been declared as auto-delete.
     auto_delete: BTreeSet<String>,
-    /// The first time at which a client has polled the subscriber of a topic.
-    polled_at_ms: Option<u64>,
+    /// The first time at which a client has polled each subscriber of a topic.
+    polled_at_ms: BTreeMap<String, u64>,
 }
 
 /// Returns the names and the bodies in some text.
@@ -92,19 +92,29 @@ impl Round<'_> {
                 return Err(Interrupted);
             }
         }
-        if matches!(step, Step::Drain(_, queue, _) if queue.ends_with("/s")) {
-            self.polled_at_ms.get_or_insert(start_ms);
+        if let Step::Drain(_, queue, _) = step
+            && queue.ends_with("/s")
+        {
+            self.polled_at_ms.entry(queue.replace('@', &self.tested.tag)).or_insert(start_ms);
         }
-        let has_changed = |ms| self.world.incidents.has_any_since(ms, FaultKind::ends_brokers);
-        if text.contains("DECLARE topic:") && self.polled_at_ms.is_some_and(has_changed) {
-            let (seen, expected) = self.lists().await?;
-            let mut missing = expected.iter().filter(|it| !seen.contains(it)).peekable();
-            if missing.peek().is_some() && missing.all(|it| it.contains("/s ")) {
-                trace::excuse(Exception::PollIsForgotten);
-                return Err(Interrupted);
-            }
+        if text.contains("DECLARE topic:") && self.has_forgotten_poll().await? {
+            trace::excuse(Exception::PollIsForgotten);
+            return Err(Interrupted);
         }
         Ok(())
+    }
+
+    /// Returns true if the lists lack only subscribers that were polled before a leader change.
+    async fn has_forgotten_poll(&mut self) -> Result<bool, Interrupted> {
+        let mut polled = self.polled_at_ms.clone();
+        polled.retain(|_, ms| self.world.incidents.has_any_since(*ms, FaultKind::ends_brokers));
+        if polled.is_empty() {
+            return Ok(false);
+        }
+        let (seen, expected) = self.lists().await?;
+        let mut missing = expected.iter().filter(|it| !seen.contains(it)).peekable();
+        let is_polled = |item: &String| words(item).any(|it| polled.contains_key(&it));
+        Ok(missing.peek().is_some() && missing.all(is_polled))
     }
 
     async fn compare_replies(
@@ -313,7 +323,7 @@ pub(super) async fn run(stage: &Stage, reference: &'static World, number: usize,
             uncertain: BTreeSet::new(),
             missable: BTreeSet::new(),
             auto_delete: BTreeSet::new(),
-            polled_at_ms: None,
+            polled_at_ms: BTreeMap::new(),
         };
         for step in script.setup.iter().chain(steps.by_ref()) {
             if round.step(step).await.is_err() {
