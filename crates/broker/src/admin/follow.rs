@@ -146,7 +146,7 @@ impl Session {
     ) -> Result<(MessageStatus, bool), Refused> {
         let only = ordinary_queue(named);
         let shards = only.map_or(self.shards(), |it| ShardSet::of(self.owner(it)));
-        let repeats = Repeats::start();
+        let mut repeats = Repeats::start();
         let mut parts = self.gather_from(shards, request::locate_at(id, only)).await;
         let has_changed = |it: &(u16, Result<_, _>)| matches!(it.1, Err(Refusal::LeaderChanged));
         while parts.iter().any(has_changed) && repeats.try_again().await {

@@ -12,6 +12,8 @@ use crate::world::faults::FaultKind;
 
 /// How long the schedule runs after the faults, so that it makes up for the missed runs.
 const CATCH_UP_MS: u64 = 3_000;
+/// The further time for each second that it has run. The missed runs follow one another.
+const RUN_MS_MAX: u64 = 200;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Script {
@@ -36,7 +38,7 @@ pub(super) async fn run(stage: &Stage, Script { schedule, queue, server }: &Scri
     operator.require(&format!("DECLARE schedule:{schedule} {options}")).await;
     let start_ms = now_ms();
     stage.finish_steps().await;
-    sleep_ms(CATCH_UP_MS).await;
+    sleep_ms(CATCH_UP_MS + (now_ms() - start_ms) / 1000 * RUN_MS_MAX).await;
     let seconds = (now_ms() - start_ms) / 1000;
     operator.request(&format!("DELETE schedule:{schedule}")).await;
     let ticks = operator.list_messages(queue).await;

@@ -131,7 +131,10 @@ impl Incidents {
         }
         let is_absent = |it: &Incident| it.server == server && it.kind.hides_node();
         let broken_at_ms = self.breaks.lock().get(&server).copied();
-        let is_excused = recent.iter().any(is_absent)
+        // A node that returns during a leader change goes on waiting.
+        let has_changed = recent.iter().any(|it| it.kind.ends_brokers());
+        let absent_since_ms = if has_changed { ms.saturating_sub(OUTAGE_MS) } else { ms };
+        let is_excused = self.since(absent_since_ms).iter().any(is_absent)
             || broken_at_ms.is_some_and(|it| it + OUTAGE_MS + AFTERMATH_MS >= ms);
         if is_excused {
             trace::excuse(Exception::ShortBreakClosesConnections);

@@ -16,7 +16,7 @@ crate::delivery::link::calls! {
     /// Runs a request. It and its answer are JSON.
     async fn execute_at(session, request: &str) -> Result<String, Refused> {
         let request = from_json(request)?;
-        let (mut is_repeated, repeats) = (session.may_be_repeated(), Repeats::start());
+        let (mut is_repeated, mut repeats) = (session.may_be_repeated(), Repeats::start());
         if is_repeated && !is_repeatable(&request)? {
             return Err(Refusal::LeaderChanged.into());
         }
@@ -31,8 +31,11 @@ crate::delivery::link::calls! {
             match answer.as_ref().map_err(|it| it.refusal) {
                 Err(it) if is_repeated && is_gone(it) => return to_json(&Answer::Done),
                 // The links of a twin do not survive a leader change on another shard.
-                Err(Refusal::LeaderChanged)
-                    if twin.is_some() && is_repeatable(&request)? && repeats.try_again().await => {}
+                Err(Refusal::LeaderChanged) if twin.is_some() && is_repeatable(&request)? => {
+                    if !repeats.try_again().await {
+                        return to_json(&answer?);
+                    }
+                }
                 _ => return to_json(&answer?),
             }
             is_repeated = true;

@@ -12,13 +12,14 @@ use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::Duration;
+use tokio::time::{Duration, Instant};
 
 /// The longest wait for one shard's part of a merged result.
 const GATHER_TIME_MAX: Duration = Duration::from_secs(3);
-/// How long a call is repeated while leaders change. A report that times out has the same error,
-/// but takes longer than this, and so is not repeated.
-const REPEAT_TIME_MAX: Duration = Duration::from_secs(8);
+/// How long a call is repeated while leaders change.
+const REPEAT_TIME_MAX: Duration = Duration::from_secs(15);
+/// An attempt that fails this late has timed out. Its error is that of a leader change too.
+const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(10);
 /// The pause between two attempts.
 const REPEAT_PAUSE: Duration = Duration::from_millis(20);
 
@@ -38,17 +39,21 @@ impl<T: DeserializeOwned> RepeatableReply for Result<T, Refusal> {
 }
 
 /// The attempts at a call that is safe to repeat after [`Refusal::LeaderChanged`].
-pub(crate) struct Repeats(tokio::time::Instant);
+pub(crate) struct Repeats {
+    first: Instant,
+    last: Instant,
+}
 
 impl Repeats {
     pub(crate) fn start() -> Self {
-        Self(tokio::time::Instant::now())
+        Self { first: Instant::now(), last: Instant::now() }
     }
 
     /// Pauses before the next attempt, or returns false if it is too late for one.
-    pub(crate) async fn try_again(&self) -> bool {
+    pub(crate) async fn try_again(&mut self) -> bool {
         tokio::time::sleep(REPEAT_PAUSE).await;
-        self.0.elapsed() < REPEAT_TIME_MAX
+        let attempt = std::mem::replace(&mut self.last, Instant::now());
+        attempt.elapsed() < ATTEMPT_TIME_MAX && self.first.elapsed() < REPEAT_TIME_MAX
     }
 }
 
@@ -124,7 +129,7 @@ impl Partition {
         namespace: &str,
         request: Request<R>,
     ) -> Result<R, Refusal> {
-        let repeats = Repeats::start();
+        let mut repeats = Repeats::start();
         loop {
             match self.call(shard, namespace, request.clone()).await {
                 Err(Refusal::LeaderChanged) => {}

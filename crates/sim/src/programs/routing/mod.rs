@@ -208,8 +208,25 @@ impl Round<'_> {
             {
                 Some(Exception::RepeatedSubscriptionEndsExchange)
             }
+            // The exchange is gone, but the report of its deletion has not reached this node yet.
+            Step::Publish(_)
+                if had(FaultKind::ends_brokers)
+                    && seen.len() == expected.len()
+                    && seen.iter().zip(expected).all(|(seen, expected)| {
+                        seen == expected || self.is_ended_exchange(seen, expected)
+                    }) =>
+            {
+                Some(Exception::AutoDeleteRemains)
+            }
             _ => None,
         }
+    }
+
+    /// Returns true if a publish was unroutable, although its auto-delete exchange had ended.
+    fn is_ended_exchange(&self, seen: &str, expected: &str) -> bool {
+        seen.ends_with("OK queues:0")
+            && expected.ends_with("no-such-exchange")
+            && words(seen).any(|it| self.auto_delete.contains(&it))
     }
 
     /// Any broker lists an auto-delete exchange until its deletion has been written.
