@@ -3,6 +3,7 @@
 //! The shard that reports the last removal asks the owner to delete the exchange. A client that has
 //! lost its connection can return before that, and declare the exchange in order to bind again.
 
+use super::lease::WAIT_MAX;
 use super::table::{POLL_TIME, alive};
 use crate::platform::tasks;
 use crate::session::Session;
@@ -18,8 +19,8 @@ use tokio::time::{Duration, Instant, sleep, timeout};
 pub(super) const REDECLARE_WINDOW: Duration = Duration::from_secs(10);
 /// How long the owner then postpones the deletion, so that the client can bind.
 const REDECLARE_GRACE: Duration = Duration::from_millis(400);
-/// How long a request waits for the deletion of the exchanges that its report has left unused.
-const DELETION_WAIT_MAX: Duration = REDECLARE_GRACE.saturating_add(Duration::from_millis(600));
+/// How often a request that waits for the deletion of unused exchanges looks for a stopped shard.
+const DELETION_CHECK: Duration = Duration::from_secs(1);
 
 /// How long a deletion waits for a listener whose outage this node has not noticed yet.
 const LISTENER_WAIT_MAX: Duration = Duration::from_secs(4);
@@ -45,11 +46,18 @@ pub(super) fn delete_if_unused(shard: &Arc<Shard>, partition: Partition, place: 
 impl Session {
     /// Waits for the deletions that have begun since the routes had `version`, because a client
     /// expects an auto-delete exchange to end with its last binding. Call this after the report.
+    /// It gives up early while a shard has no leader.
     pub(super) async fn await_deletions(&self, version: u64) {
         let versions = version + 1..=self.shard.routes.changes();
         let mut deletions = self.shard.routing.deletions.subscribe();
-        let ended = deletions.wait_for(|all| !all.iter().any(|it| versions.contains(&it.0)));
-        _ = timeout(DELETION_WAIT_MAX, ended).await;
+        let deadline = Instant::now() + WAIT_MAX;
+        while Instant::now() < deadline {
+            let ended = deletions.wait_for(|all| !all.iter().any(|it| versions.contains(&it.0)));
+            let has_ended = timeout(DELETION_CHECK, ended).await.is_ok();
+            if has_ended || self.shards().iter().any(|it| !self.has_leader(it)) {
+                return;
+            }
+        }
     }
 
     /// Postpones the deletion of an auto-delete exchange that the session has just declared again.

@@ -240,8 +240,11 @@ impl Ledger {
             .attempts
             .iter()
             .any(|it| it.delivery.at_ms > first.delivery.at_ms && !self.is_broken(it));
+        // An ack frees the key before it is committed, and can then be lost with its node.
+        let is_lost_ack =
+            |it: &Attempt| is_done(it) && it.response == Response::Acked && self.is_broken(it);
         if !may_be_gone && !earlier.attempts.iter().any(is_done)
-            || comes_again && !earlier.may_be_canceled
+            || comes_again && !earlier.may_be_canceled && !earlier.attempts.iter().any(is_lost_ack)
         {
             fail(
                 Rule::Safety,
