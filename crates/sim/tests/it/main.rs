@@ -16,8 +16,8 @@ fn simulate(options: &str, plan: Option<&Path>) -> (bool, String) {
 
 #[test]
 fn fixed_seeds_keep_all_rules() {
-    let (has_passed, output) = simulate("--seeds 12", None);
-    assert!(has_passed && output.contains("0 of 12 seeds have failed"), "{output}");
+    let (has_passed, output) = simulate("--seeds 50", None);
+    assert!(has_passed && output.contains("0 of 50 seeds have failed"), "{output}");
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn stored_cases_keep_all_rules() {
 #[test]
 #[cfg(target_os = "linux")]
 fn a_seed_repeats_in_another_process() {
-    let (has_passed, output) = simulate("--from 12 --seeds 2 --twice", None);
+    let (has_passed, output) = simulate("--from 50 --seeds 2 --twice", None);
     assert!(has_passed, "{output}");
 }
 
