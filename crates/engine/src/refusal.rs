@@ -190,6 +190,27 @@ impl Refusal {
         })
     }
 
+    /// Returns true if the error means that something does not exist.
+    pub fn is_missing(self) -> bool {
+        matches!(
+            self,
+            Self::NoSuchBinding
+                | Self::NoSuchExchange
+                | Self::NoSuchMessage
+                | Self::NoSuchNamespace
+                | Self::NoSuchNode
+                | Self::NoSuchPush
+                | Self::NoSuchQueue
+                | Self::NoSuchRole
+                | Self::NoSuchSchedule
+                | Self::NoSuchSubscriber
+                | Self::NoSuchSubscription
+                | Self::NoSuchToken
+                | Self::NoSuchTopic
+                | Self::NoSuchUser
+        )
+    }
+
     /// Returns true if the broker is ending all sessions, so the client did nothing wrong.
     pub fn is_shutdown(self) -> bool {
         matches!(self, Self::Closing | Self::LeaderChanged)

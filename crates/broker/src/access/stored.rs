@@ -3,6 +3,7 @@
 use super::authenticator::Affected;
 use super::directory::Directory;
 use super::table::{Role, Table, User};
+use crate::delivery::link::Reply;
 use crate::delivery::link::{Link, Request};
 use courant_engine::{Account, Accounts, Refusal};
 use serde::{Deserialize, Serialize};
@@ -60,6 +61,8 @@ impl Change {
         }
     }
 }
+
+impl Reply for Update {}
 
 impl Update {
     /// Returns the changes after the version `known`. If they are unknown or have more than

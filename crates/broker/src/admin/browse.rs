@@ -1,11 +1,11 @@
 //! Browses messages without consuming them, and removes individual messages.
 
 use crate::clock::EngineTime;
-use crate::delivery::link::calls;
 use crate::limits::SHARD;
 use crate::message::envelope;
 use crate::platform::tasks;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::shard::Shard;
 use crate::stats::Stats;
 use courant_engine::{Cause, Header, Leaving, MessageId, MessageState, Properties, Refusal, Seen};
@@ -106,20 +106,7 @@ impl Session {
         after: Option<MessageId>,
         count: usize,
     ) -> Result<(Vec<BrowsedMessage>, bool), Refusal> {
-        if let Some(shard) = self.other_shard(queue) {
-            return self.browse_at(shard, queue, after, count).await?;
-        }
-        let after = after.map_or(0, |id| id.seq);
-        let (mut messages, next) = self.browse_more(queue, after, count, false).await?;
-        if self.is_sharded() {
-            let state = self.shard.lock();
-            for message in &mut messages {
-                if let MessageState::Delivered(id) = &mut message.state {
-                    *id = self.connection_id(&state, *id);
-                }
-            }
-        }
-        Ok((messages, next.is_some()))
+        self.call(Browse { queue, after, count }).await?
     }
 
     /// Returns when each of the browsed messages entered its queue, in milliseconds since 1970.
@@ -217,23 +204,7 @@ impl Session {
         queue: &str,
         messages: &[MessageId],
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        if let Some(shard) = self.other_shard(queue) {
-            return self.cancel_messages_at(shard, queue, messages.to_vec()).await?;
-        }
-        let mut results = Vec::with_capacity(messages.len());
-        for id in messages {
-            results.push(match self.take_to_move(queue, *id).await {
-                Ok(leaving) => {
-                    Stats::add(&self.shard.stats.purged, 1);
-                    let leaving = Leaving { cause: Cause::Purged, ..leaving };
-                    self.step(|engine, effects| engine.end_leaving(&leaving, effects))?;
-                    Ok(())
-                }
-                Err(refusal @ (Refusal::NoSuchMessage | Refusal::BodyUnreadable)) => Err(refusal),
-                Err(refusal) => return Err(refusal),
-            });
-        }
-        Ok(results)
+        self.call(CancelMessages { queue, messages: messages.to_vec() }).await?
     }
 
     pub(crate) async fn take_to_move(
@@ -268,30 +239,91 @@ impl Shard {
     }
 }
 
-calls! {
-    async fn browse_at(
-        session,
-        queue: &str,
-        after: Option<MessageId>,
-        count: usize,
-    ) -> Result<(Vec<BrowsedMessage>, bool), Refusal> {
-        let (mut messages, has_more) = session.browse(queue, after, count).await?;
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Browse<'a> {
+    queue: &'a str,
+    after: Option<MessageId>,
+    count: usize,
+}
+
+impl Call for Browse<'_> {
+    const NAME: &'static str = "browse_at";
+    type Reply = Result<(Vec<BrowsedMessage>, bool), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, after, count } = self;
+        let after = after.map_or(0, |id| id.seq);
+        let (mut messages, next) = session.browse_more(queue, after, count, false).await?;
+        if session.is_sharded() {
+            let state = session.shard.lock();
+            for message in &mut messages {
+                if let MessageState::Delivered(id) = &mut message.state {
+                    *id = session.connection_id(&state, *id);
+                }
+            }
+        }
+        Ok((messages, next.is_some()))
+    }
+
+    /// Adds the arrival times, which only this shard can read.
+    async fn run_for_link(self, session: &mut Session) -> Self::Reply {
+        let (mut messages, has_more) = self.run(session).await?;
         let times = session.arrival_times(&messages).await;
         for (message, time_ms) in messages.iter_mut().zip(times) {
             message.arrival = Arrival::Known(time_ms);
         }
         Ok((messages, has_more))
     }
+}
 
-    /// The removals are on disk when this returns, so the home has nothing left to wait for.
-    async fn cancel_messages_at(
-        session,
-        queue: &str,
-        messages: Vec<MessageId>,
-    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        session.reject_repetition()?;
-        let results = session.cancel_messages(queue, &messages).await?;
-        session.sync_settles().await?;
+/// Removes messages that no consumer holds.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CancelMessages<'a> {
+    queue: &'a str,
+    messages: Vec<MessageId>,
+}
+
+impl Call for CancelMessages<'_> {
+    const NAME: &'static str = "cancel_messages_at";
+    type Reply = Result<Vec<Result<(), Refusal>>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::Fail
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, messages } = self;
+        let mut results = Vec::with_capacity(messages.len());
+        for id in messages {
+            results.push(match session.take_to_move(queue, id).await {
+                Ok(leaving) => {
+                    Stats::add(&session.shard.stats.purged, 1);
+                    let leaving = Leaving { cause: Cause::Purged, ..leaving };
+                    session.step(|engine, effects| engine.end_leaving(&leaving, effects))?;
+                    Ok(())
+                }
+                Err(refusal @ (Refusal::NoSuchMessage | Refusal::BodyUnreadable)) => Err(refusal),
+                Err(refusal) => return Err(refusal),
+            });
+        }
         Ok(results)
+    }
+
+    /// Waits for the disk too, so that the other end has nothing left to wait for.
+    async fn run_for_link(self, session: &mut Session) -> Self::Reply {
+        let results = self.run(session).await?;
+        session.sync_settles().await.map(|()| results)
     }
 }

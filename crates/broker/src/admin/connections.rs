@@ -12,6 +12,7 @@ use crate::delivery::outlet::Tag;
 use crate::jobs::report::Word;
 use crate::session::Session;
 use crate::shard::state::State;
+use crate::sharding::admin::merged::calls::CloseConnection;
 use courant_engine::collections::OrderBy as _;
 use courant_engine::collections::slab;
 use courant_engine::exchange::{Key, Target};
@@ -210,7 +211,7 @@ impl Session {
     pub async fn close_any_connection(&mut self, id: &str) -> Result<bool, Refusal> {
         self.shard.lock().engine.allow_all(self.id, Operation::Configure)?;
         let home = parse_id(id).map(|(home, _)| home).filter(|home| self.shards().has(*home));
-        self.close_connection_at(home.unwrap_or(self.here()), id).await?
+        self.call_on(home.unwrap_or(self.here()), CloseConnection { id }).await?
     }
 
     /// Closes the connection whose ID is `id`, as the lists print it (`SLOT.GENERATION`). Returns

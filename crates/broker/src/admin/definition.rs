@@ -1,5 +1,7 @@
 //! Policies, the AMQP options of exchanges, and bindings that differ only in their labels.
 
+use crate::session::call::{Call, Place, Repeat};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 use courant_engine::limits::{POLICIES_COMPILED_BYTES_MAX, POLICIES_MAX};
@@ -9,7 +11,6 @@ use courant_engine::{
 use serde_bytes::Bytes;
 
 use crate::admin::{AdminRequest, BindingRule, Item, Page, Resource};
-use crate::delivery::link::calls;
 use crate::error::Refused;
 use crate::session::Session;
 
@@ -77,23 +78,9 @@ impl Session {
         options: ExchangeOptions<'_>,
         extras: &ExchangeExtras,
     ) -> Result<bool, Refused> {
-        let alternate = options.alternate.or(extras.alternate.as_ref().map(Name::as_str));
-        let mut retries = 0;
-        loop {
-            let declared = if let Some(shard) = self.other_shard(name) {
-                let sent = self.declare_exchange_with_at(shard, name, options, extras.clone());
-                sent.await.map_err(|refusal| Refused::about(refusal, name))?
-            } else {
-                self.write_exchange(name, options, extras).await.map_err(|refusal| match refusal {
-                    Refusal::CrossShard => Refused::distant_alternate(name, alternate),
-                    refusal => self.explained(refusal, name),
-                })
-            };
-            match declared {
-                Err(it) if self.retries_after(it.refusal, &mut retries).await => {}
-                done => return done,
-            }
-        }
+        let declared =
+            self.call_retrying(DeclareExchangeWith { name, options, extras: extras.clone() }).await;
+        declared.map_err(|refusal| Refused::about(refusal, name))?
     }
 
     pub(crate) async fn write_exchange(
@@ -189,9 +176,12 @@ impl Session {
         &mut self,
         (from, to, rule): Binding<'_, '_>,
     ) -> Result<Option<Vec<Arc<[u8]>>>, Refused> {
-        let shard = self.owner(to.name());
         let Ok(key) = rule.key() else { return Ok(None) };
-        let labels = self.binding_labels_at(shard, from.name(), to.bind_to(), Bytes::new(&key));
+        let labels = self.call(ReadLabels {
+            exchange: from.name(),
+            to: to.bind_to(),
+            key: Bytes::new(&key),
+        });
         labels.await.map_err(|refusal| Refused::about(refusal, to.name()))
     }
 
@@ -201,9 +191,10 @@ impl Session {
         label: &[u8],
         is_added: bool,
     ) -> Result<(), Refused> {
-        let (shard, key) = (self.owner(to.name()), rule.key()?);
+        let key = rule.key()?;
         let (key, label) = (Bytes::new(&key), Bytes::new(label));
-        let written = self.write_label_at(shard, from.name(), to.bind_to(), key, label, is_added);
+        let written =
+            self.call(WriteLabel { exchange: from.name(), to: to.bind_to(), key, label, is_added });
         written.await.flatten().map_err(|refusal| self.explained(refusal, to.name()))
     }
 
@@ -224,33 +215,92 @@ fn is_same(label: &[u8], other: &[u8]) -> bool {
     split_label(label).0 == split_label(other).0
 }
 
-calls! {
-    async fn declare_exchange_with_at(
-        session,
-        name: &str,
-        options: ExchangeOptions<'_>,
-        extras: ExchangeExtras,
-    ) -> Result<bool, Refused> {
-        session.declare_exchange_with(name, options, &extras).await
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct DeclareExchangeWith<'a> {
+    name: &'a str,
+    #[serde(borrow)]
+    options: ExchangeOptions<'a>,
+    extras: ExchangeExtras,
+}
+
+impl Call for DeclareExchangeWith<'_> {
+    const NAME: &'static str = "declare_exchange_with_at";
+    type Reply = Result<bool, Refused>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.name)
     }
 
-    async fn binding_labels_at(
-        session,
-        exchange: &str,
-        to: BindTo<'_>,
-        key: &Bytes,
-    ) -> Option<Vec<Arc<[u8]>>> {
-        session.shard.lock().engine.binding_labels(session.id, (exchange, to, &key[..]))
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
     }
 
-    async fn write_label_at(
-        session,
-        exchange: &str,
-        to: BindTo<'_>,
-        key: &Bytes,
-        label: &Bytes,
-        is_added: bool,
-    ) -> Result<(), Refusal> {
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { name, options, extras } = self;
+        let alternate = options.alternate.or(extras.alternate.as_ref().map(Name::as_str));
+        session.write_exchange(name, options, &extras).await.map_err(|refusal| match refusal {
+            Refusal::CrossShard => Refused::distant_alternate(name, alternate),
+            refusal => session.explained(refusal, name),
+        })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadLabels<'a> {
+    exchange: &'a str,
+    #[serde(borrow)]
+    to: BindTo<'a>,
+    #[serde(borrow)]
+    key: &'a Bytes,
+}
+
+impl Call for ReadLabels<'_> {
+    const NAME: &'static str = "binding_labels_at";
+    type Reply = Option<Vec<Arc<[u8]>>>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.to.name())
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session
+            .shard
+            .lock()
+            .engine
+            .binding_labels(session.id, (self.exchange, self.to, &self.key[..]))
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct WriteLabel<'a> {
+    exchange: &'a str,
+    #[serde(borrow)]
+    to: BindTo<'a>,
+    #[serde(borrow)]
+    key: &'a Bytes,
+    #[serde(borrow)]
+    label: &'a Bytes,
+    is_added: bool,
+}
+
+impl Call for WriteLabel<'_> {
+    const NAME: &'static str = "write_label_at";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.to.name())
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { exchange, to, key, label, is_added } = self;
         let label = match split_label(&label[..]) {
             (plain, Some(_)) if session.written_format_or_warn(exchange).is_err() => plain,
             _ => &label[..],

@@ -2,8 +2,8 @@
 //! returns findings, each with a suggested command.
 
 use crate::admin::connections::{Listening, SubscriptionReport};
-use crate::delivery::link::calls;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use courant_engine::Operation;
 use courant_engine::internal::role::{QueueRole, results_queue};
 use courant_engine::{
@@ -128,41 +128,7 @@ impl Session {
     /// Describes the state of a queue and anything that blocks its messages, consumers or
     /// publishers.
     pub async fn explain_queue(&mut self, name: &str) -> Result<Vec<Finding>, Refusal> {
-        if let Some(shard) = self.other_shard(name) {
-            return self.explain_queue_at(shard, name).await?;
-        }
-        let queue = match self.effective_queue(name) {
-            Err(Refusal::NoSuchQueue) => {
-                let mut notes = self.explain_pushes(name).await;
-                notes.extend(self.component_notes(name).await.unwrap_or_default());
-                return if notes.is_empty() { Err(Refusal::NoSuchQueue) } else { Ok(notes) };
-            }
-            found => found?,
-        };
-        let QueueCounts { ready, delayed, leased, subscriptions, .. } = queue.counts;
-        let messages = plural(ready, "ready message", "ready messages");
-        let consumers = plural(subscriptions.into(), "consumer", "consumers");
-        let sentence = format!(
-            "The queue has {messages}, {delayed} delayed, {leased} unacked, and {consumers}."
-        );
-        let mut findings = Vec::from_iter(self.explain_alarms());
-        findings.extend(self.explain_troubles(name).await?);
-        findings.push(Finding::new(sentence, ""));
-        findings.extend(self.explain_unbound(&self.current_row(name)?));
-        findings.extend(self.explain_results(name));
-        findings.extend(self.explain_pushes(name).await);
-        if leased > 0 {
-            findings.extend(self.explain_unacked(name, leased));
-        }
-        findings.extend(self.explain_deliveries(name, &queue).await);
-        findings.extend(self.explain_dead(name, queue.policies.dead_letters())?);
-        findings.extend(self.explain_full(name, &queue));
-        findings.extend(explain_retained(&queue.counts));
-        findings.extend(self.explain_components(name).await);
-        // The troubles can include some of the later findings.
-        let mut seen = std::collections::HashSet::new();
-        findings.retain(|it| seen.insert(it.sentence.clone()));
-        Ok(findings)
+        self.call(ExplainQueue { name }).await?
     }
 
     /// Returns true if a queue of this shard holds the stored results of jobs.
@@ -323,11 +289,86 @@ impl Session {
         queue: &str,
         id: MessageId,
     ) -> Result<Vec<Finding>, Refusal> {
-        if let Some(shard) = self.other_shard(queue) {
-            return self.explain_message_at(shard, queue, id).await?;
+        self.call(ExplainMessage { queue, id }).await?
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ExplainQueue<'a> {
+    name: &'a str,
+}
+
+impl Call for ExplainQueue<'_> {
+    const NAME: &'static str = "explain_queue_at";
+    type Reply = Result<Vec<Finding>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.name)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { name } = self;
+        let queue = match session.effective_queue(name) {
+            Err(Refusal::NoSuchQueue) => {
+                let mut notes = session.explain_pushes(name).await;
+                notes.extend(session.component_notes(name).await.unwrap_or_default());
+                return if notes.is_empty() { Err(Refusal::NoSuchQueue) } else { Ok(notes) };
+            }
+            found => found?,
+        };
+        let QueueCounts { ready, delayed, leased, subscriptions, .. } = queue.counts;
+        let messages = plural(ready, "ready message", "ready messages");
+        let consumers = plural(subscriptions.into(), "consumer", "consumers");
+        let sentence = format!(
+            "The queue has {messages}, {delayed} delayed, {leased} unacked, and {consumers}."
+        );
+        let mut findings = Vec::from_iter(session.explain_alarms());
+        findings.extend(session.explain_troubles(name).await?);
+        findings.push(Finding::new(sentence, ""));
+        findings.extend(session.explain_unbound(&session.current_row(name)?));
+        findings.extend(session.explain_results(name));
+        findings.extend(session.explain_pushes(name).await);
+        if leased > 0 {
+            findings.extend(session.explain_unacked(name, leased));
         }
-        let (found, _) = self.browse_more(queue, id.seq.saturating_sub(1), 1, true).await?;
-        let place = self.typed("queue", queue);
+        findings.extend(session.explain_deliveries(name, &queue).await);
+        findings.extend(session.explain_dead(name, queue.policies.dead_letters())?);
+        findings.extend(session.explain_full(name, &queue));
+        findings.extend(explain_retained(&queue.counts));
+        findings.extend(session.explain_components(name).await);
+        // The troubles can include some of the later findings.
+        let mut seen = std::collections::HashSet::new();
+        findings.retain(|it| seen.insert(it.sentence.clone()));
+        Ok(findings)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ExplainMessage<'a> {
+    queue: &'a str,
+    id: MessageId,
+}
+
+impl Call for ExplainMessage<'_> {
+    const NAME: &'static str = "explain_message_at";
+    type Reply = Result<Vec<Finding>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, id } = self;
+        let (found, _) = session.browse_more(queue, id.seq.saturating_sub(1), 1, true).await?;
+        let place = session.typed("queue", queue);
         let message = found.into_iter().find(|message| message.id == id);
         let message = message.ok_or(Refusal::NoSuchMessage)?;
         let mut findings: Vec<_> = published_by(message.publisher()).into_iter().collect();
@@ -343,22 +384,22 @@ impl Session {
         }
         findings.push(match message.state {
             MessageState::Delayed(due_ms) => {
-                let time = duration(due_ms.saturating_sub(self.now().wall().0));
+                let time = duration(due_ms.saturating_sub(session.now().wall().0));
                 Finding::new(format!("The message is delayed. It is due in {time}."), "")
             }
             MessageState::Blocked => {
                 let sentence =
-                    format!("The message is {}.", held_up(&self.effective_queue(queue)?));
+                    format!("The message is {}.", held_up(&session.effective_queue(queue)?));
                 Finding::new(sentence, format!("courant peek {place} --verbose"))
             }
             MessageState::Retained => {
                 Finding::new("The message was acknowledged, and the queue retains it.", "")
             }
-            MessageState::Delivered(session) => {
+            MessageState::Delivered(channel) => {
                 let of = Some(BindTo::Queue(queue));
-                let consumers = self.subscriptions(of, None, LOOKED_AT_MAX)?.0;
-                let session = self.shard.lock().engine.connection_of(session);
-                let mut holder = consumers.iter().filter(|consumer| consumer.session == session);
+                let consumers = session.subscriptions(of, None, LOOKED_AT_MAX)?.0;
+                let connection = session.shard.lock().engine.connection_of(channel);
+                let mut holder = consumers.iter().filter(|it| it.session == connection);
                 let client = holder.next().map_or_else(|| "a client".to_owned(), client_name);
                 Finding::new(
                     format!("The message was delivered to {client} and is still unacked."),
@@ -372,20 +413,12 @@ impl Session {
             ),
             _ => {
                 findings.push(Finding::new("The message is ready for delivery.", ""));
-                findings.extend(self.explain_queue(queue).await?);
+                findings.extend(session.explain_queue(queue).await?);
                 return Ok(findings);
             }
         });
         Ok(findings)
     }
-}
-
-calls! {
-    async fn explain_queue_at(session, name: &str) -> Result<Vec<Finding>, Refusal>
-        = explain_queue.await;
-
-    async fn explain_message_at(session, queue: &str, id: MessageId)
-        -> Result<Vec<Finding>, Refusal> = explain_message.await;
 }
 
 impl SubscriptionReport {

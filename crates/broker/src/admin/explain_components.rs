@@ -3,9 +3,10 @@
 //! In a sharded cluster, these components run beside the leader of shard 0.
 
 use crate::admin::explain::Finding;
-use crate::delivery::link::calls;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use courant_engine::Refusal;
+use serde::{Deserialize, Serialize};
 
 impl Session {
     /// Returns the notes of a component with this name, and those about such a destination. The
@@ -24,7 +25,7 @@ impl Session {
         };
         let namespace = self.namespace_name()?;
         // A link of its own leaves the session open if shard 0 is unavailable.
-        Box::pin(partition.call(0, namespace.as_str(), request::component_notes_at(name))).await
+        Box::pin(partition.call(0, namespace.as_str(), ReadComponentNotes { name }.request())).await
     }
 
     pub(super) fn local_component_notes(&self, name: &str) -> Vec<Finding> {
@@ -34,6 +35,24 @@ impl Session {
     }
 }
 
-calls! {
-    async fn component_notes_at(session, name: &str) -> Vec<Finding> = local_component_notes;
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadComponentNotes<'a> {
+    name: &'a str,
+}
+
+impl Call for ReadComponentNotes<'_> {
+    const NAME: &'static str = "component_notes_at";
+    type Reply = Vec<Finding>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.local_component_notes(self.name)
+    }
 }

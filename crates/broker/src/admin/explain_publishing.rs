@@ -2,9 +2,9 @@
 
 use crate::admin::explain::{Finding, LOOKED_AT_MAX, plural};
 use crate::admin::route_preview::routed_parts;
-use crate::delivery::link::calls;
 use crate::message::destination::Destination;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,7 @@ impl Session {
     ) -> Result<Vec<Finding>, Refusal> {
         let mut parts = Vec::new();
         for shard in self.shards_on_route(to, ShardSet::NONE).await? {
-            parts.push(self.reach_at(shard, to).await?);
+            parts.push(self.call_on(shard, FindReach { to }).await?);
         }
         let parts = match routed_parts(parts) {
             Err(Refusal::NotAllowed) => return Ok(vec![denied(to)]),
@@ -110,8 +110,27 @@ impl Session {
     }
 }
 
-calls! {
-    async fn reach_at(session, to: Destination<'_>) -> Result<Reach, Refusal> = reach_of;
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FindReach<'a> {
+    #[serde(borrow)]
+    to: Destination<'a>,
+}
+
+impl Call for FindReach<'_> {
+    const NAME: &'static str = "reach_at";
+    type Reply = Result<Reach, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.reach_of(self.to)
+    }
 }
 
 fn denied(to: Destination<'_>) -> Finding {

@@ -11,11 +11,13 @@ use crate::error::Refused;
 use crate::message::dead_letter::LastDeath;
 use crate::message::envelope::RESULT_OF;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use courant_engine::QueueRole;
 use courant_engine::partition::shard_of_seq;
 use courant_engine::{DeadLetters, Header, MessageId, MessageState, Name, Refusal, Value};
 use courant_wire::admin::{Find, FindBy, Found, FoundMessage, RESULT_BYTES_MAX};
 use memchr::memmem::Finder;
+use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 
 /// The most messages that are examined under one lock.
@@ -37,7 +39,7 @@ impl Session {
         let shard = parts.next().and_then(|it| it.parse().ok()).filter(|it| self.shards().has(*it));
         let cursor = shard.zip(parts.next().and_then(|it| it.parse().ok())).zip(parts.next());
         let ((shard, seq), queue) = cursor.ok_or_else(|| Refused::bad_option(bad))?;
-        let page = self.scan_at(shard, find.clone(), queue, seq).await?;
+        let page = self.call_on(shard, Scan { find: find.clone(), from: queue, seq }).await?;
         let mut page = page.map_err(|it| Refused::about(it, only.unwrap_or_default()))?;
         if page.next.is_none() && only.is_none() && self.shards().has(shard + 1) {
             page.next = Some(format!("{}:0:", shard + 1));
@@ -114,9 +116,28 @@ impl Session {
     }
 }
 
-crate::delivery::link::calls! {
-    /// Continues a search on one shard, after the message `seq` of the queue `from`.
-    async fn scan_at(session, find: Find, from: &str, seq: u64) -> Result<Found, Refusal> {
+/// Continues a search on one shard, after the message `seq` of the queue `from`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Scan<'a> {
+    find: Find,
+    from: &'a str,
+    seq: u64,
+}
+
+impl Call for Scan<'_> {
+    const NAME: &'static str = "scan_at";
+    type Reply = Result<Found, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { find, from, seq } = self;
         let (started, mut page, by) = (Stopwatch::start(), Found::default(), find.by);
         let (text, id) = (Finder::new(&find.text), input::id(&find.text).ok());
         let items_max = if by == FindBy::Result { 1 } else { PAGE_ITEMS_MAX };

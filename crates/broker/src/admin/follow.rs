@@ -4,12 +4,14 @@
 //! finds the message and adds it to the history again.
 
 use crate::admin::convert::{input, object};
+use crate::admin::moving::MoveMessages;
 use crate::clock::{EngineTime, Stopwatch};
 use crate::delivery::link::Repeats;
 use crate::error::Refused;
 use crate::message::dead_letter::QUEUE;
 use crate::message::destination::Destination;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::sharding::admin::merged::Merged;
 use crate::stats::alarm::AlarmSet;
 use courant_engine::collections::OrderBy as _;
@@ -18,6 +20,7 @@ use courant_engine::internal::role::results_queue;
 use courant_engine::partition::{ShardSet, shard_of_seq};
 use courant_engine::{MessageId, Refusal};
 use courant_wire::admin::{Find, FindBy, FoundMessage, MessageEvent, MessageStatus};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -147,14 +150,14 @@ impl Session {
         let only = ordinary_queue(named);
         let shards = only.map_or(self.shards(), |it| ShardSet::of(self.owner(it)));
         let mut repeats = Repeats::start();
-        let mut parts = self.gather_from(shards, request::locate_at(id, only)).await;
+        let mut parts = self.gather_from(shards, Locate { id, only }.request()).await;
         let has_changed = |it: &(u16, Result<_, _>)| matches!(it.1, Err(Refusal::LeaderChanged));
         while parts.iter().any(has_changed) && repeats.try_again().await {
             let changed = parts.extract_if(.., |it| has_changed(it)).map(|it| it.0).collect();
-            parts.extend(self.gather_from(changed, request::locate_at(id, only)).await);
+            parts.extend(self.gather_from(changed, Locate { id, only }.request()).await);
         }
         if shards.has(self.here()) {
-            parts.push((self.here(), self.locate_at(self.here(), id, only).await));
+            parts.push((self.here(), self.call_on(self.here(), Locate { id, only }).await));
         }
         let (mut all, mut published_ms, now) = (MessageStatus::default(), 0, self.now());
         // The error of a silent shard would close the connection, which does not depend on it.
@@ -226,9 +229,13 @@ impl Session {
                 let id = input::id(&listed.id)?;
                 let results = match (&*listed.state, shard_of_seq(id.seq)) {
                     ("retained", _) => continue,
-                    (_, shard) if is_cancel => self.cancel_at(shard, queue, id.seq).await?,
+                    (_, shard) if is_cancel => {
+                        self.call_on(shard, CancelCopy { queue, seq: id.seq }).await?
+                    }
                     ("dead", _) => self.move_messages(queue, &[id], None).await,
-                    ("delayed", shard) => self.end_delay_at(shard, queue, id).await?,
+                    ("delayed", shard) => {
+                        self.call_on(shard, EndDelay { queue, message: id }).await?
+                    }
                     _ => continue,
                 };
                 match results.as_deref() {
@@ -248,7 +255,7 @@ impl Session {
                     let sentence = format!("no binding matches message {id}; bind a queue first");
                     return Err(Refused { refusal: Refusal::NoSuchBinding, sentence });
                 }
-                self.cancel_at(shard_of_seq(seq), queue, seq).await??;
+                self.call_on(shard_of_seq(seq), CancelCopy { queue, seq }).await??;
             }
             if !is_moving || !is_cancel {
                 return Ok(count);
@@ -260,13 +267,30 @@ impl Session {
     }
 }
 
-crate::delivery::link::calls! {
-    /// Returns the copies and the events that one shard has of a message. The time is at most that
-    /// of its publish, or 0 if that was not on this shard and in this run. That time, the events
-    /// and `since` are in the shard's engine time.
-    async fn locate_at(session, id: MessageId, only: Option<&str>)
-        -> Result<(MessageStatus, u64), Refusal>
-    {
+/// Returns the copies and the events that one shard has of a message. The time is at most that
+/// of its publish, or 0 if that was not on this shard and in this run. That time, the events
+/// and `since` are in the shard's engine time.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Locate<'a> {
+    id: MessageId,
+    #[serde(borrow)]
+    only: Option<&'a str>,
+}
+
+impl Call for Locate<'_> {
+    const NAME: &'static str = "locate_at";
+    type Reply = Result<(MessageStatus, u64), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { id, only } = self;
         let (mut status, is_own) = (MessageStatus::default(), session.has_assigned(id));
         let mut seqs: BTreeSet<_> = session.shard.lock().history.new_seqs(id.seq).collect();
         seqs.extend(is_own.then_some(id.seq));
@@ -293,18 +317,56 @@ crate::delivery::link::calls! {
         let time_ms = state.timeline.time_of(id.seq).saturating_sub(error_ms);
         Ok((status, if is_new { time_ms } else { 0 }))
     }
+}
 
-    async fn cancel_at(session, queue: &str, seq: u64) -> PerMessage {
-        session.reject_repetition()?;
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CancelCopy<'a> {
+    queue: &'a str,
+    seq: u64,
+}
+
+impl Call for CancelCopy<'_> {
+    const NAME: &'static str = "cancel_at";
+    type Reply = PerMessage;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::Fail
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, seq } = self;
         let id = session.shard.lock().engine.queue_to_read(session.id, queue)?;
         let step = session.step_with_pages(|it, effects| Ok(it.cancel_message(id, seq, effects)));
         let result = step.await?.then_some(()).ok_or(Refusal::NoSuchMessage);
         session.sync_settles().await.map(|()| vec![result])
     }
+}
 
-    /// The delay that a publisher has set is stored with the message, so only a move ends it.
-    async fn end_delay_at(session, queue: &str, message: MessageId) -> PerMessage {
-        session.reject_repetition()?;
+/// The delay that a publisher has set is stored with the message, so only a move ends it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct EndDelay<'a> {
+    queue: &'a str,
+    message: MessageId,
+}
+
+impl Call for EndDelay<'_> {
+    const NAME: &'static str = "end_delay_at";
+    type Reply = PerMessage;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::Fail
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, message } = self;
         let id = session.shard.lock().engine.queue_to_read(session.id, queue)?;
         if session.step(|engine, effects| engine.end_retry_delay(id, message.seq, effects))? {
             return Ok(vec![Ok(())]);
@@ -313,6 +375,7 @@ crate::delivery::link::calls! {
             let leaving = session.take_to_move(queue, message).await?;
             return Ok(vec![session.route_early(leaving).await]);
         }
-        session.move_messages(queue, &[message], Some(Destination::Queue(queue))).await
+        let to = Some(Destination::Queue(queue));
+        MoveMessages { queue, messages: vec![message], to }.run(session).await
     }
 }

@@ -1,88 +1,265 @@
 //! The lookups that concern one name, and therefore one shard.
 
-use crate::delivery::link::calls;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::sharding::admin::lookups::Routed;
 use courant_engine::{
     AppliedPolicies, ExchangeExtras, ListedQueue, Operation, PolicyRule, QueueCounts,
     QueuePolicies, Refusal,
 };
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Defines each lookup as a method of [`Routed`], as the remote method after `as`, and as a
-/// synchronous method of [`Session`] for the names of its own shard.
-macro_rules! lookups {
-    ($(
-        $(#[$doc:meta])*
-        fn $method:ident as $remote:ident(
-            $engine:ident, $id:ident, $name:ident $(, $more:ident: $type:ty)*
-        ) -> $found:ty $body:block
-    )*) => {
-        impl Session {$(
-            $(#[$doc])*
-            pub fn $method(&self, $name: &str $(, $more: $type)*) -> Result<$found, Refusal> {
-                let ($engine, $id) = (&mut self.shard.lock().engine, self.id);
-                $body
-            }
-        )*}
-
-        impl Routed<'_> {$(
-            $(#[$doc])*
-            pub async fn $method(self, $name: &str $(, $more: $type)*) -> Result<$found, Refusal> {
-                match self.0.other_shard($name) {
-                    None => self.0.$method($name $(, $more)*),
-                    Some(shard) => self.0.$remote(shard, $name $(, $more)*).await?,
-                }
-            }
-        )*}
-
-        calls! {$(
-            async fn $remote(session, $name: &str $(, $more: $type)*) -> Result<$found, Refusal> {
-                session.$method($name $(, $more)*)
-            }
-        )*}
-    };
-}
-
-lookups! {
+impl Session {
     /// Returns the counts of a queue. Fails if the queue does not exist.
-    fn inspect as look_up_inspect(engine, id, queue) -> QueueCounts {
-        engine.counts(engine.queue_of(id, Operation::Inspect, queue)?).ok_or(Refusal::NoSuchQueue)
+    pub fn inspect(&self, queue: &str) -> Result<QueueCounts, Refusal> {
+        let engine = &self.shard.lock().engine;
+        engine
+            .counts(engine.queue_of(self.id, Operation::Inspect, queue)?)
+            .ok_or(Refusal::NoSuchQueue)
     }
 
     /// Checks that a topic or exchange exists and that the session may inspect it.
-    fn inspect_exchange as look_up_inspect_exchange(engine, id, name) -> () {
-        engine.exchange_of(id, Operation::Inspect, name).map(drop)
+    pub fn inspect_exchange(&self, name: &str) -> Result<(), Refusal> {
+        let engine = &self.shard.lock().engine;
+        engine.exchange_of(self.id, Operation::Inspect, name).map(drop)
     }
 
     /// Returns one queue in the same form as [`Session::queues`].
-    fn queue as look_up_queue(engine, id, name) -> ListedQueue {
-        engine.list_queue(id, name)
+    pub fn queue(&self, name: &str) -> Result<ListedQueue, Refusal> {
+        let engine = &self.shard.lock().engine;
+        engine.list_queue(self.id, name)
     }
 
     /// Returns a queue's own settings, without policies, if the operation on it is permitted.
-    fn queue_policies as look_up_queue_policies(engine, id, name, operation: Operation)
-        -> QueuePolicies
-    {
-        let queue = engine.queue_of(id, operation, name)?;
+    pub fn queue_policies(
+        &self,
+        name: &str,
+        operation: Operation,
+    ) -> Result<QueuePolicies, Refusal> {
+        let engine = &self.shard.lock().engine;
+        let queue = engine.queue_of(self.id, operation, name)?;
         engine.own_settings(queue).cloned().ok_or(Refusal::NoSuchQueue)
     }
 
     /// Returns the settings that are in effect for a queue, and where each comes from.
-    fn applied_policies as look_up_applied_policies(engine, id, queue) -> AppliedPolicies {
-        engine.applied_policies(id, queue)
+    pub fn applied_policies(&self, queue: &str) -> Result<AppliedPolicies, Refusal> {
+        let engine = &self.shard.lock().engine;
+        engine.applied_policies(self.id, queue)
     }
 
     /// Returns the counts of a queue and the settings that are in effect, and restarts its
     /// `expires` timer. Any permission for the queue is enough.
-    fn probe_queue as look_up_probe_queue(engine, id, name) -> (QueueCounts, QueuePolicies) {
-        engine.probe_queue(id, name)
+    pub fn probe_queue(&self, name: &str) -> Result<(QueueCounts, QueuePolicies), Refusal> {
+        let engine = &mut self.shard.lock().engine;
+        engine.probe_queue(self.id, name)
     }
 
     /// Returns the AMQP options of an exchange and its policy. Any permission for it is enough.
-    fn probe_exchange as look_up_probe_exchange(engine, id, name)
-        -> (ExchangeExtras, Option<Arc<PolicyRule>>)
-    {
-        engine.probe_exchange(id, name)
+    pub fn probe_exchange(
+        &self,
+        name: &str,
+    ) -> Result<(ExchangeExtras, Option<Arc<PolicyRule>>), Refusal> {
+        let engine = &self.shard.lock().engine;
+        engine.probe_exchange(self.id, name)
+    }
+}
+
+impl Routed<'_> {
+    /// See [`Session::inspect`].
+    pub async fn inspect(self, queue: &str) -> Result<QueueCounts, Refusal> {
+        self.0.call(CountQueue { queue }).await?
+    }
+
+    /// See [`Session::inspect_exchange`].
+    pub async fn inspect_exchange(self, name: &str) -> Result<(), Refusal> {
+        self.0.call(InspectExchange { name }).await?
+    }
+
+    /// See [`Session::queue`].
+    pub async fn queue(self, name: &str) -> Result<ListedQueue, Refusal> {
+        self.0.call(ShowQueue { name }).await?
+    }
+
+    /// See [`Session::queue_policies`].
+    pub async fn queue_policies(
+        self,
+        name: &str,
+        operation: Operation,
+    ) -> Result<QueuePolicies, Refusal> {
+        self.0.call(ReadOwnSettings { name, operation }).await?
+    }
+
+    /// See [`Session::applied_policies`].
+    pub async fn applied_policies(self, queue: &str) -> Result<AppliedPolicies, Refusal> {
+        self.0.call(ReadAppliedSettings { queue }).await?
+    }
+
+    /// See [`Session::probe_queue`].
+    pub async fn probe_queue(self, name: &str) -> Result<(QueueCounts, QueuePolicies), Refusal> {
+        self.0.call(ProbeQueue { name }).await?
+    }
+
+    /// See [`Session::probe_exchange`].
+    pub async fn probe_exchange(
+        self,
+        name: &str,
+    ) -> Result<(ExchangeExtras, Option<Arc<PolicyRule>>), Refusal> {
+        self.0.call(ProbeExchange { name }).await?
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CountQueue<'a> {
+    queue: &'a str,
+}
+
+impl Call for CountQueue<'_> {
+    const NAME: &'static str = "look_up_inspect";
+    type Reply = Result<QueueCounts, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.inspect(self.queue)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct InspectExchange<'a> {
+    name: &'a str,
+}
+
+impl Call for InspectExchange<'_> {
+    const NAME: &'static str = "look_up_inspect_exchange";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.name)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.inspect_exchange(self.name)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ShowQueue<'a> {
+    name: &'a str,
+}
+
+impl Call for ShowQueue<'_> {
+    const NAME: &'static str = "look_up_queue";
+    type Reply = Result<ListedQueue, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.name)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.queue(self.name)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadOwnSettings<'a> {
+    name: &'a str,
+    operation: Operation,
+}
+
+impl Call for ReadOwnSettings<'_> {
+    const NAME: &'static str = "look_up_queue_policies";
+    type Reply = Result<QueuePolicies, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.name)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.queue_policies(self.name, self.operation)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadAppliedSettings<'a> {
+    queue: &'a str,
+}
+
+impl Call for ReadAppliedSettings<'_> {
+    const NAME: &'static str = "look_up_applied_policies";
+    type Reply = Result<AppliedPolicies, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.applied_policies(self.queue)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ProbeQueue<'a> {
+    name: &'a str,
+}
+
+impl Call for ProbeQueue<'_> {
+    const NAME: &'static str = "look_up_probe_queue";
+    type Reply = Result<(QueueCounts, QueuePolicies), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.name)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.probe_queue(self.name)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ProbeExchange<'a> {
+    name: &'a str,
+}
+
+impl Call for ProbeExchange<'_> {
+    const NAME: &'static str = "look_up_probe_exchange";
+    type Reply = Result<(ExchangeExtras, Option<Arc<PolicyRule>>), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.name)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.probe_exchange(self.name)
     }
 }

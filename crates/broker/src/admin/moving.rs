@@ -9,7 +9,9 @@ use crate::message::destination::{Destination, Target, name_of};
 use crate::message::envelope::Envelope;
 use crate::platform::tasks;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::shard::Shard;
+use crate::sharding::messages::forwarded::AcceptForwarded;
 use crate::sharding::messages::parcel::{
     BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, CALL_TIME_MAX, Forwarded, Progress, is_unroutable,
 };
@@ -18,6 +20,7 @@ use crate::stats::Stats;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Header, Leaving, MessageId, Properties, Publish, Refusal, SessionId};
 use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The messages of one batch that have been taken from their queue, and the errors of the others.
@@ -38,16 +41,53 @@ impl Drop for Taken {
 /// A message that is ready to be sent to other shards, or the reason why it is not moved.
 type Prepared = Result<(Forwarded, Progress), Refusal>;
 
-crate::delivery::link::calls! {
-    /// Moves messages out of a queue of one shard, and waits until that is on disk.
-    async fn move_messages_at(
-        session,
-        queue: &str,
-        messages: Vec<MessageId>,
-        to: Option<Destination<'_>>,
-    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        session.reject_repetition()?;
-        let results = session.move_messages(queue, &messages, to).await?;
+/// Moves messages out of a queue.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct MoveMessages<'a> {
+    pub(crate) queue: &'a str,
+    pub(crate) messages: Vec<MessageId>,
+    #[serde(borrow)]
+    pub(crate) to: Option<Destination<'a>>,
+}
+
+impl Call for MoveMessages<'_> {
+    const NAME: &'static str = "move_messages_at";
+    type Reply = Result<Vec<Result<(), Refusal>>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::Fail
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, messages, to } = self;
+        let to = Arc::new(to.map(Target::from));
+        if let Some(partition) = session.shard.partition.get().cloned() {
+            return Box::pin(session.move_across(&partition, queue, &messages, &to)).await;
+        }
+        let mut results = Vec::with_capacity(messages.len());
+        for id in messages {
+            results.push(match session.take_to_move(queue, id).await {
+                Ok(leaving) => {
+                    let (shard, to, mover) =
+                        (Arc::clone(&session.shard), Arc::clone(&to), session.id);
+                    tasks::blocking(move || shard.send_on(mover, &leaving, to.as_ref().as_ref()))
+                        .await
+                }
+                Err(refusal @ (Refusal::NoSuchMessage | Refusal::BodyUnreadable)) => Err(refusal),
+                Err(refusal) => return Err(refusal),
+            });
+            results.last().map_or(Ok(()), |last| session.shard.check_read(last))?;
+        }
+        Ok(results)
+    }
+
+    /// Waits for the disk too, so that the other end has nothing left to wait for.
+    async fn run_for_link(self, session: &mut Session) -> Self::Reply {
+        let results = self.run(session).await?;
         session.sync_settles().await.map(|()| results)
     }
 }
@@ -64,27 +104,7 @@ impl Session {
         messages: &[MessageId],
         to: Option<Destination<'_>>,
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        if let Some(shard) = self.other_shard(queue) {
-            return self.move_messages_at(shard, queue, messages.to_vec(), to).await?;
-        }
-        let to = Arc::new(to.map(Target::from));
-        if let Some(partition) = self.shard.partition.get().cloned() {
-            return Box::pin(self.move_across(&partition, queue, messages, &to)).await;
-        }
-        let mut results = Vec::with_capacity(messages.len());
-        for id in messages {
-            results.push(match self.take_to_move(queue, *id).await {
-                Ok(leaving) => {
-                    let (shard, to, session) = (Arc::clone(&self.shard), Arc::clone(&to), self.id);
-                    tasks::blocking(move || shard.send_on(session, &leaving, to.as_ref().as_ref()))
-                        .await
-                }
-                Err(refusal @ (Refusal::NoSuchMessage | Refusal::BodyUnreadable)) => Err(refusal),
-                Err(refusal) => return Err(refusal),
-            });
-            results.last().map_or(Ok(()), |last| self.shard.check_read(last))?;
-        }
-        Ok(results)
+        self.call(MoveMessages { queue, messages: messages.to_vec(), to }).await?
     }
 
     /// Moves messages in batches, each of which takes one commit on each of the other shards.
@@ -176,7 +196,7 @@ async fn send_prepared(partition: &Partition, namespace: &str, prepared: &mut [P
                 }
             }
             if !batch.is_empty() {
-                let call = partition.call(shard, namespace, Forwarded::request(&batch));
+                let call = partition.call(shard, namespace, AcceptForwarded::request_for(&batch));
                 let reply = tokio::time::timeout(CALL_TIME_MAX, call);
                 calls.push(async move { (shard, places, reply.await) });
             }

@@ -1,10 +1,11 @@
 //! Purges queues. A session starts a purge, and the shard's background thread runs it in small
 //! steps.
 
-use crate::delivery::link::calls;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use courant_engine::Refusal;
 use courant_storage::{Purpose, Ticket, Urgency};
+use serde::{Deserialize, Serialize};
 
 impl Session {
     /// Purges the messages that are currently ready in a queue, and returns their number.
@@ -12,20 +13,7 @@ impl Session {
     /// This returns once the purge is committed. The purge itself may continue in the background,
     /// and it resumes after a crash. Unacked messages are not removed.
     pub async fn purge(&mut self, queue: &str) -> Result<u64, Refusal> {
-        if let Some(shard) = self.other_shard(queue) {
-            return self.purge_at(shard, queue).await?;
-        }
-        let (ready, ticket) = self.retry_append(|it| it.begin_purge(queue)).await?;
-        let audit = self.reporter.audit("purge", format!("queue:{queue}"));
-        audit.end(match ticket {
-            Some(ticket) => self.outbox.committed(ticket).await,
-            None => Ok(()),
-        })?;
-        // A short queue is empty when this returns.
-        if self.shard.work_step() {
-            self.shard.ticks.wake();
-        }
-        Ok(ready)
+        self.call(Purge { queue }).await?
     }
 
     /// Atomically admits a purge and writes its record.
@@ -46,6 +34,35 @@ impl Session {
     }
 }
 
-calls! {
-    async fn purge_at(session, queue: &str) -> Result<u64, Refusal> = purge.await;
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Purge<'a> {
+    queue: &'a str,
+}
+
+impl Call for Purge<'_> {
+    const NAME: &'static str = "purge_at";
+    type Reply = Result<u64, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue } = self;
+        let (ready, ticket) = session.retry_append(|it| it.begin_purge(queue)).await?;
+        let audit = session.reporter.audit("purge", format!("queue:{queue}"));
+        audit.end(match ticket {
+            Some(ticket) => session.outbox.committed(ticket).await,
+            None => Ok(()),
+        })?;
+        // A short queue is empty when this returns.
+        if session.shard.work_step() {
+            session.shard.ticks.wake();
+        }
+        Ok(ready)
+    }
 }

@@ -13,6 +13,7 @@ use crate::message::dead_letter::LastDeath;
 use crate::message::destination::Destination;
 use crate::platform::tasks;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::shard::Shard;
 use crate::sharding::messages::parcel::Address;
 use crate::sharding::partition::Boxed;
@@ -117,26 +118,87 @@ impl<'a> RedriveRequest<'a> {
     }
 }
 
-crate::delivery::link::calls! {
-    /// Runs [`Session::choose_dead_letters`] on the queue's shard.
-    async fn choose_dead_letters_at(
-        session,
-        queue: &str,
-        died: Died<'_>,
-        messages: Option<Vec<MessageId>>,
-    ) -> Result<Chosen, Refusal> {
-        session.choose_dead_letters(queue, &died, messages.as_deref()).await
+/// Selects the dead letters of a queue.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ChooseDeadLetters<'a> {
+    queue: &'a str,
+    #[serde(borrow)]
+    died: Died<'a>,
+    messages: Option<Vec<MessageId>>,
+}
+
+impl Call for ChooseDeadLetters<'_> {
+    const NAME: &'static str = "choose_dead_letters_at";
+    type Reply = Result<Chosen, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
     }
 
-    /// Returns the destinations of one shard's dead letters.
-    async fn dead_letter_destinations_at(session, max: usize) -> Vec<Address>
-        = dead_letter_destinations;
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
 
-    /// Groups the dead letters of one shard.
-    async fn dead_letters_at(session, destinations: Vec<Address>)
-        -> Result<(Vec<DeadGroup>, bool), Refusal>
-    {
-        session.dead_letters_here(&destinations).await
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, died, messages } = self;
+        let found = match messages {
+            Some(named) => session.deaths_at(queue, &named).await?,
+            None => session.deaths_in(queue, CHOSEN_MAX).await?.0,
+        };
+        let mut chosen = Chosen::default();
+        for (seq, death) in found {
+            if died.takes(&death) {
+                chosen.messages.push(MessageId { shard: session.shard.number, seq });
+                *chosen.to.entry(death.queue.clone()).or_default() += 1;
+            }
+        }
+        Ok(chosen)
+    }
+}
+
+/// Returns the destinations of one shard's dead letters.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ListDeadLetterDestinations {
+    max: usize,
+}
+
+impl Call for ListDeadLetterDestinations {
+    const NAME: &'static str = "dead_letter_destinations_at";
+    type Reply = Vec<Address>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.dead_letter_destinations(self.max)
+    }
+}
+
+/// Groups the dead letters of one shard.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GroupDeadLetters {
+    destinations: Vec<Address>,
+}
+
+impl Call for GroupDeadLetters {
+    const NAME: &'static str = "dead_letters_at";
+    type Reply = Result<(Vec<DeadGroup>, bool), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.dead_letters_here(&self.destinations).await
     }
 }
 
@@ -252,7 +314,7 @@ impl Session {
         let max = DESTINATIONS_MAX + 1;
         let mut all: BTreeSet<_> = self.dead_letter_destinations(max).into_iter().collect();
         let mut is_complete = true;
-        for (_, found) in self.gather(request::dead_letter_destinations_at(max)).await {
+        for (_, found) in self.gather(ListDeadLetterDestinations { max }.request()).await {
             is_complete &= found.is_ok();
             all.extend(found.unwrap_or_default());
         }
@@ -260,7 +322,7 @@ impl Session {
         let destinations: Vec<_> = all.into_iter().take(DESTINATIONS_MAX).collect();
         let (mut groups, has_all) = self.dead_letters_here(&destinations).await?;
         is_complete &= has_all;
-        for (_, found) in self.gather(request::dead_letters_at(destinations)).await {
+        for (_, found) in self.gather(GroupDeadLetters { destinations }.request()).await {
             let (found, has_all) = found.flatten().unwrap_or_default();
             groups.extend(found);
             is_complete &= has_all;
@@ -340,22 +402,8 @@ impl Session {
         died: &Died<'_>,
         messages: Option<&[MessageId]>,
     ) -> Result<Chosen, Refusal> {
-        if let Some(shard) = self.other_shard(queue) {
-            let messages = messages.map(<[_]>::to_vec);
-            return self.choose_dead_letters_at(shard, queue, *died, messages).await?;
-        }
-        let found = match messages {
-            Some(named) => self.deaths_at(queue, named).await?,
-            None => self.deaths_in(queue, CHOSEN_MAX).await?.0,
-        };
-        let mut chosen = Chosen::default();
-        for (seq, death) in found {
-            if died.takes(&death) {
-                chosen.messages.push(MessageId { shard: self.shard.number, seq });
-                *chosen.to.entry(death.queue.clone()).or_default() += 1;
-            }
-        }
-        Ok(chosen)
+        let messages = messages.map(<[_]>::to_vec);
+        self.call(ChooseDeadLetters { queue, died: *died, messages }).await?
     }
 
     /// Returns the last death of each of a queue's first messages, and whether there are more. It

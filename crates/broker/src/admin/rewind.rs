@@ -1,12 +1,13 @@
 //! Replays the retained messages of a queue, either in the same queue or in a fork of it.
 
 use crate::clock::WallTime;
-use crate::delivery::link::calls;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::session::settle_by_id::page_loaded;
 use crate::stats::audit::Audit;
 use courant_engine::{Decided, Effects, Engine, Record, Refusal, SessionId, Since};
 use courant_storage::{Purpose, Urgency};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// Records that are written atomically.
@@ -18,33 +19,13 @@ impl Session {
     ///
     /// Returns their number once the rewind is on disk. Requires the consume permission.
     pub async fn rewind(&mut self, queue: &str, since: Since) -> Result<u64, Refusal> {
-        if let Some(shard) = self.other_shard(queue) {
-            return self.rewind_at(shard, queue, since).await?;
-        }
-        // Include the messages that were acknowledged before this call.
-        self.sync_settles().await?;
-        let (mut messages, since) = (0, self.in_engine_time(since));
-        let decided = self.decide(|engine, session, effects| {
-            let decided = engine.admit_rewind(session, (queue, since), effects)?;
-            Ok(decided.map(|(count, record)| {
-                messages = count;
-                vec![record]
-            }))
-        });
-        decided.await?;
-        Ok(messages)
+        self.call(Rewind { queue, since }).await?
     }
 
     /// Returns the number of messages that [`Session::rewind`] would redeliver, without changing
     /// the queue. Requires the consume permission.
     pub async fn preview_rewind(&mut self, queue: &str, since: Since) -> Result<u64, Refusal> {
-        if let Some(shard) = self.other_shard(queue) {
-            return self.preview_rewind_at(shard, queue, since).await?;
-        }
-        self.sync_settles().await?;
-        let (id, since) = (self.id, self.in_engine_time(since));
-        self.step_with_pages(|engine, effects| engine.preview_rewind(id, (queue, since), effects))
-            .await
+        self.call(PreviewRewind { queue, since }).await?
     }
 
     /// Creates the queue `name` with the messages of `queue` from `since` on, including retained
@@ -54,21 +35,7 @@ impl Session {
     /// permission for the source and the configure permission for the new queue. In a sharded
     /// cluster, both names must belong to the same shard.
     pub async fn fork(&mut self, queue: &str, since: Since, name: &str) -> Result<u64, Refusal> {
-        if let Some(shard) = self.other_shard(queue) {
-            return self.fork_at(shard, queue, since, name).await?;
-        }
-        self.prepare_internal_queue(|shard, engine, open| {
-            shard.protect_from_migration(engine, name, open);
-        })
-        .await?;
-        let since = self.in_engine_time(since);
-        let decided = self.decide(|engine, session, effects| {
-            let decided = engine.admit_fork(session, (queue, since), name, effects)?;
-            Ok(decided.map(Vec::from))
-        });
-        decided.await?;
-        let counts = self.inspect(name)?;
-        Ok(counts.ready + counts.delayed + counts.leased)
+        self.call(Fork { queue, since, name }).await?
     }
 
     fn in_engine_time(&self, since: Since) -> Since {
@@ -113,12 +80,102 @@ impl Session {
     }
 }
 
-calls! {
-    async fn rewind_at(session, queue: &str, since: Since) -> Result<u64, Refusal> = rewind.await;
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Rewind<'a> {
+    queue: &'a str,
+    since: Since,
+}
 
-    async fn preview_rewind_at(session, queue: &str, since: Since) -> Result<u64, Refusal>
-        = preview_rewind.await;
+impl Call for Rewind<'_> {
+    const NAME: &'static str = "rewind_at";
+    type Reply = Result<u64, Refusal>;
 
-    async fn fork_at(session, queue: &str, since: Since, name: &str) -> Result<u64, Refusal>
-        = fork.await;
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::Fail
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, since } = self;
+        // Include the messages that were acknowledged before this call.
+        session.sync_settles().await?;
+        let (mut messages, since) = (0, session.in_engine_time(since));
+        let decided = session.decide(|engine, session, effects| {
+            let decided = engine.admit_rewind(session, (queue, since), effects)?;
+            Ok(decided.map(|(count, record)| {
+                messages = count;
+                vec![record]
+            }))
+        });
+        decided.await?;
+        Ok(messages)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PreviewRewind<'a> {
+    queue: &'a str,
+    since: Since,
+}
+
+impl Call for PreviewRewind<'_> {
+    const NAME: &'static str = "preview_rewind_at";
+    type Reply = Result<u64, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, since } = self;
+        session.sync_settles().await?;
+        let (id, since) = (session.id, session.in_engine_time(since));
+        session
+            .step_with_pages(|engine, effects| engine.preview_rewind(id, (queue, since), effects))
+            .await
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Fork<'a> {
+    queue: &'a str,
+    since: Since,
+    name: &'a str,
+}
+
+impl Call for Fork<'_> {
+    const NAME: &'static str = "fork_at";
+    type Reply = Result<u64, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::Fail
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, since, name } = self;
+        session
+            .prepare_internal_queue(|shard, engine, open| {
+                shard.protect_from_migration(engine, name, open);
+            })
+            .await?;
+        let since = session.in_engine_time(since);
+        let decided = session.decide(|engine, session, effects| {
+            let decided = engine.admit_fork(session, (queue, since), name, effects)?;
+            Ok(decided.map(Vec::from))
+        });
+        decided.await?;
+        let counts = session.inspect(name)?;
+        Ok(counts.ready + counts.delayed + counts.leased)
+    }
 }

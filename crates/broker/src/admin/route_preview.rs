@@ -1,8 +1,8 @@
 //! Previews the route of a message without publishing it.
 
-use crate::delivery::link::calls;
 use crate::message::destination::{Destination, Target, name_of};
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::session::links::Way;
 use crate::session::publish::Outgoing;
 use courant_engine::exchange::ALL_TOPICS;
@@ -44,7 +44,7 @@ impl Session {
         let mut parts = Vec::new();
         // A shard without recipients can still have a binding between exchanges.
         for shard in self.shards_on_route(to, self.shards()).await? {
-            parts.push(self.trace_at(shard, to, headers.to_vec()).await?);
+            parts.push(self.call_on(shard, TraceRoute { to, headers: headers.to_vec() }).await?);
         }
         let mut all = Trace { steps: Vec::new(), queues: Vec::new(), lives: 0 };
         for part in routed_parts(parts)? {
@@ -70,16 +70,51 @@ impl Session {
     }
 }
 
-calls! {
-    async fn trace_at(
-        session,
-        to: Destination<'_>,
-        headers: Vec<Header<'_>>,
-    ) -> Result<Trace, Refusal> {
-        session.trace(to, &headers)
+#[derive(Serialize, Deserialize)]
+pub(crate) struct TraceRoute<'a> {
+    #[serde(borrow)]
+    to: Destination<'a>,
+    #[serde(borrow)]
+    headers: Vec<Header<'a>>,
+}
+
+impl Call for TraceRoute<'_> {
+    const NAME: &'static str = "trace_at";
+    type Reply = Result<Trace, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
     }
 
-    pub(crate) async fn route_listeners_at(session, to: Destination<'_>) -> ShardSet {
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.trace(self.to, &self.headers)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ListRouteListeners<'a> {
+    #[serde(borrow)]
+    pub(crate) to: Destination<'a>,
+}
+
+impl Call for ListRouteListeners<'_> {
+    const NAME: &'static str = "route_listeners_at";
+    type Reply = ShardSet;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(deciding_name(self.to))
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { to } = self;
         let to = Target::from(to);
         session.shard.lock().engine.listeners(session.id, to.publish(b""))
     }

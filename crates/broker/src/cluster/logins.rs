@@ -8,8 +8,10 @@ use crate::clock::Stopwatch;
 use crate::delivery::link::{Hello, Link};
 use crate::platform::tasks;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::sharding::partition::Partition;
 use courant_engine::{Principal, Refusal};
+use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -128,7 +130,9 @@ async fn follow(authenticator: Weak<Authenticator>, partition: Partition) -> Opt
         let link = Link::open(&partition, 0, &Hello::internal("/"), None);
         let refusal = loop {
             let known = authenticator.upgrade()?.directory().version;
-            match Update::fetch(&link, known, request::users_after_at).await {
+            match Update::fetch(&link, known, |known, key| FetchUsers { known, key }.request())
+                .await
+            {
                 Ok(update) => authenticator.upgrade()?.update(update),
                 Err(refusal) => break refusal,
             }
@@ -142,9 +146,27 @@ async fn follow(authenticator: Weak<Authenticator>, partition: Partition) -> Opt
     }
 }
 
-crate::delivery::link::calls! {
-    /// Waits up to [`POLL_TIME`] for a version other than `known`, and returns [`Update::after`].
-    async fn users_after_at(session, known: Option<u64>, key: &str) -> Update {
+/// Waits up to [`POLL_TIME`] for a version other than `known`, and returns [`Update::after`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FetchUsers<'a> {
+    known: Option<u64>,
+    key: &'a str,
+}
+
+impl Call for FetchUsers<'_> {
+    const NAME: &'static str = "users_after_at";
+    type Reply = Update;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { known, key } = self;
         let shard = &session.shard;
         let mut changes = shard.users.changes.subscribe();
         shard.users.copies.send_modify(|all| all.extend([(session.id, known)]));

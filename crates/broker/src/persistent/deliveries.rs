@@ -4,6 +4,8 @@
 //! without a message means that PUBREL is due. `QoS` 1 deliveries share one record, which is
 //! written only when the connection ends or a subscription changes.
 
+use crate::session::call::Call as _;
+use crate::session::linked::consume::Configure;
 use std::sync::Arc;
 
 use courant_engine::{Handle, Header, MessageId, Properties, Refusal};
@@ -17,7 +19,6 @@ use crate::message::envelope;
 use crate::persistent::records::Appender;
 use crate::persistent::session::SessionRecord;
 use crate::session::Session;
-use crate::session::linked::consume::request::configure_at;
 
 /// Describes how a message was sent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,7 +157,11 @@ impl DeliveryLog {
     /// Sets the session's prefetch, as [`Session::set_credit`] does.
     pub fn set_prefetch(&self, messages: u32) {
         let Appender { shard, session, link, .. } = &self.appender;
-        link.as_ref().inspect(|it| it.configure(&configure_at((Some(messages), None), false)));
+        link.as_ref().inspect(|it| {
+            it.configure(
+                &Configure { credit: (Some(messages), None), counts_every_return: false }.request(),
+            )
+        });
         let _ = shard.update(|state| state.engine.set_credit(*session, Some(messages), None));
     }
 

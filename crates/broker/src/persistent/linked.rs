@@ -12,11 +12,12 @@ use super::{
 };
 use crate::delivery::link::frame::{Fields, event};
 use crate::delivery::link::journal::LinkState;
-use crate::delivery::link::{Hello, calls, decode, encode};
+use crate::delivery::link::{Hello, decode, encode};
 use crate::delivery::outlet::Tag;
 use crate::error::Refused;
 use crate::message::envelope;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::session::linked::batch::{Received, put_messages, put_outcomes, read_outcome};
 use crate::session::linked::consume::LinkFormat;
 use crate::session::links::{Outcome, Way};
@@ -97,10 +98,26 @@ impl LinkedClient {
     }
 }
 
-calls! {
-    async fn open_client_at(session, is_clean: bool, lifetime: (u32, u64))
-        -> Result<ClientState, Refusal>
-    {
+#[derive(Serialize, Deserialize)]
+pub(crate) struct OpenClient {
+    is_clean: bool,
+    lifetime: (u32, u64),
+}
+
+impl Call for OpenClient {
+    const NAME: &'static str = "open_client_at";
+    type Reply = Result<ClientState, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { is_clean, lifetime } = self;
         let (persistent, _) = session.leader_state().await?;
         let user = session.reporter.party.user.clone();
         let id_guard = persistent.take_client_id(&session.outbox.client, &user).await?;
@@ -115,19 +132,59 @@ calls! {
         });
         Ok(state)
     }
+}
 
-    async fn set_will_at(session, will: Option<StoredWill>) -> Result<Option<WillId>, Refusal> {
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SetWill {
+    will: Option<StoredWill>,
+}
+
+impl Call for SetWill {
+    const NAME: &'static str = "set_will_at";
+    type Reply = Result<Option<WillId>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { will } = self;
         let (persistent, _) = session.leader_state().await?;
         let mut id = session.linked_client().and_then(|it| it.description.will);
         let done = persistent.set_will(session, &mut id, will.as_ref()).await;
         session.update_client(|it| (it.description.will, it.will) = (id, will));
         done.map(|()| id)
     }
+}
 
-    /// Publishes and retains a message. Returns its encoded outcome, or `None` under backpressure.
-    async fn retain_at(session, message: &Bytes, mode: u8, retain: (&str, &Bytes))
-        -> Result<Option<ByteBuf>, Refusal>
-    {
+/// Publishes and retains a message. Returns its encoded outcome, or `None` under backpressure.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PublishRetained<'a> {
+    #[serde(borrow)]
+    message: &'a Bytes,
+    mode: u8,
+    #[serde(borrow)]
+    retain: (&'a str, &'a Bytes),
+}
+
+impl Call for PublishRetained<'_> {
+    const NAME: &'static str = "retain_at";
+    type Reply = Result<Option<ByteBuf>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::FromStoredOutcome
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { message, mode, retain } = self;
         let (persistent, _) = session.leader_state().await?;
         session.mode = PublishMode::decode(mode).0;
         let received = Received::read(session, message).ok_or(Refusal::NotSupported)?;
@@ -154,31 +211,104 @@ calls! {
         put_outcomes(&mut out, &[Outcome { result, is_partial: false }]);
         Ok(Some(out.into()))
     }
+}
 
-    pub(super) async fn replay_start_at(session) -> Result<ReplayStart, Refusal> {
-        session.leader_state().await?.0.replay_start(session).await
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StartReplay;
+
+impl Call for StartReplay {
+    const NAME: &'static str = "replay_start_at";
+    type Reply = Result<ReplayStart, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
     }
 
-    pub(super) async fn replay_step_at(session, step: Step<'_>, tag: Tag)
-        -> Result<Option<String>, Refusal>
-    {
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.leader_state().await?.0.replay_start(session).await
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ContinueReplay<'a> {
+    #[serde(borrow)]
+    pub(crate) step: Step<'a>,
+    pub(crate) tag: Tag,
+}
+
+impl Call for ContinueReplay<'_> {
+    const NAME: &'static str = "replay_step_at";
+    type Reply = Result<Option<String>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { step, tag } = self;
         let (persistent, format) = (session.leader_state().await?.0, LinkFormat::new(tag, session));
         let next = step.run(persistent.retained().await?, session, &format).await?;
         session.published().await.map(|()| next)
     }
+}
 
-    async fn set_membership_at(session, queues: (&str, &str), is_member: bool)
-        -> Result<(), Refusal>
-    {
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SetMembership<'a> {
+    #[serde(borrow)]
+    queues: (&'a str, &'a str),
+    is_member: bool,
+}
+
+impl Call for SetMembership<'_> {
+    const NAME: &'static str = "set_membership_at";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queues, is_member } = self;
         let (persistent, adapter) = session.leader_state().await?;
         let namespace = session.reporter.party.namespace.clone();
         let queue_of = |filter: &str| adapter.group_queue(&namespace, filter);
         persistent.set_membership(session, queue_of, queues, is_member).await
     }
+}
 
-    pub(super) async fn set_session_expiry_at(session, queues: [&str; 2], expiry_s: u32)
-        -> Result<(), Refusal>
-    {
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SetSessionExpiry<'a> {
+    #[serde(borrow)]
+    pub(crate) queues: [&'a str; 2],
+    pub(crate) expiry_s: u32,
+}
+
+impl Call for SetSessionExpiry<'_> {
+    const NAME: &'static str = "set_session_expiry_at";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Connection
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queues, expiry_s } = self;
         let expires_ms = expires_ms(expiry_s);
         for queue in queues {
             let mut settings = session.queue_policies(queue, Operation::Inspect)?;
@@ -189,27 +319,114 @@ calls! {
         }
         session.finish_changes().await
     }
+}
 
-    pub(super) async fn topic_keys_at(session, queue: &str) -> BTreeSet<String> = topic_keys;
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ListTopicKeys<'a> {
+    pub(crate) queue: &'a str,
+}
 
-    pub(super) async fn check_topics_at(session) -> () {
+impl Call for ListTopicKeys<'_> {
+    const NAME: &'static str = "topic_keys_at";
+    type Reply = BTreeSet<String>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Connection
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.topic_keys(self.queue)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CheckTopics;
+
+impl Call for CheckTopics {
+    const NAME: &'static str = "check_topics_at";
+    type Reply = ();
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) {
         session.check_topics_on_delivery(drop);
         session.update_client(|it| it.description.checks_topics = true);
     }
+}
 
-    async fn delete_mqtt_state_at(session) -> Result<(), Refused> {
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DeleteMqttState;
+
+impl Call for DeleteMqttState {
+    const NAME: &'static str = "delete_mqtt_state_at";
+    type Reply = Result<(), Refused>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
         session.permit_namespace_deletion()?;
         let root = session.shard.mqtt_state.get().and_then(Weak::upgrade);
-        let root: Arc<Persistent> = root.and_then(|it| it.downcast().ok()).ok_or(Refusal::Closing)?;
+        let root: Arc<Persistent> =
+            root.and_then(|it| it.downcast().ok()).ok_or(Refusal::Closing)?;
         Ok(root.of(&session.reporter.party.namespace).delete_all().await?)
     }
+}
 
-    async fn client_counts_at(session) -> Result<ClientCounts, Refusal> {
-        session.leader_state().await?.0.client_counts(session).await
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CountClients;
+
+impl Call for CountClients {
+    const NAME: &'static str = "client_counts_at";
+    type Reply = Result<ClientCounts, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
     }
 
-    async fn take_sys_turn_at(session, interval_ms: u64) -> Result<bool, Refusal> {
-        session.leader_state().await?.0.take_sys_turn(session, interval_ms).await
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.leader_state().await?.0.client_counts(session).await
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct TakeSysTurn {
+    interval_ms: u64,
+}
+
+impl Call for TakeSysTurn {
+    const NAME: &'static str = "take_sys_turn_at";
+    type Reply = Result<bool, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.leader_state().await?.0.take_sys_turn(session, self.interval_ms).await
     }
 }
 
@@ -235,7 +452,7 @@ impl Persistent {
         lifetime: (u32, u64),
     ) -> Result<ClientState, Refusal> {
         let state = if session.is_at_home() {
-            let state = session.open_client_at(0, is_clean, lifetime).await??;
+            let state = session.call(OpenClient { is_clean, lifetime }).await??;
             session.grant_queues(&state.queues());
             state
         } else {
@@ -255,7 +472,7 @@ impl Persistent {
         will: Option<&StoredWill>,
     ) -> Result<(), Refusal> {
         if session.is_at_home() {
-            *id = session.set_will_at(0, will.cloned()).await??;
+            *id = session.call(SetWill { will: will.cloned() }).await??;
             return Ok(());
         }
         if let Some(id) = id.take() {
@@ -287,7 +504,8 @@ impl Persistent {
         envelope::encode_properties(&mut stored, retain.properties);
         let retain = (retain.topic, Bytes::new(&stored));
         session.update_linked_stake();
-        let reply = session.retain_at(0, Bytes::new(&encoded), mode, retain).await??;
+        let reply =
+            session.call(PublishRetained { message: Bytes::new(&encoded), mode, retain }).await??;
         let outcome = reply.and_then(|it| Some(read_outcome(&mut Fields(&it))?.result));
         if outcome == Some(Err(Refusal::NotAllowed)) {
             session.recall_denial(message.to);
@@ -305,7 +523,7 @@ impl Persistent {
         is_member: bool,
     ) -> Result<(), Refusal> {
         if session.is_at_home() {
-            return session.set_membership_at(0, (group, state_queue), is_member).await?;
+            return session.call(SetMembership { queues: (group, state_queue), is_member }).await?;
         }
         let groups = self.groups_by(&queue_of).await?;
         if is_member {
@@ -318,7 +536,7 @@ impl Persistent {
     /// Counts the clients of all nodes.
     pub async fn client_counts(&self, session: &mut Session) -> Result<ClientCounts, Refusal> {
         if session.is_at_home() {
-            return session.client_counts_at(0).await?;
+            return session.call(CountClients).await?;
         }
         let (retained, sessions) = (self.retained().await?.count(), self.session_totals());
         Ok(ClientCounts { retained, sessions, connected: self.client_ids.connected() })
@@ -331,7 +549,7 @@ impl Persistent {
         interval_ms: u64,
     ) -> Result<bool, Refusal> {
         if session.is_at_home() {
-            return session.take_sys_turn_at(0, interval_ms).await?;
+            return session.call(TakeSysTurn { interval_ms }).await?;
         }
         let now_ms = session.now_ms();
         let next = |due_ms| (due_ms <= now_ms).then_some(now_ms + interval_ms - interval_ms / 20);
@@ -343,7 +561,7 @@ impl Session {
     /// Deletes the MQTT state of a namespace that is being deleted.
     #[doc(hidden)]
     pub async fn delete_mqtt_state(&mut self) -> Result<(), Refused> {
-        match self.delete_mqtt_state_at(0).await {
+        match self.call(DeleteMqttState).await {
             // An earlier release has such state only in `/`.
             Err(Refusal::NotSupported) => Ok(()),
             deleted => deleted?,

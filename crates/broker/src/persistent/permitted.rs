@@ -1,5 +1,8 @@
 //! Supports topic filters that are wider than the permissions of their user.
 
+use crate::persistent::linked::CheckTopics;
+use crate::persistent::linked::ListTopicKeys;
+use crate::session::call::Call as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -29,7 +32,7 @@ impl Session {
         if let Some(link) =
             self.link_of_home().filter(|_| self.outbox.on_permissions.get().is_none())
         {
-            link.notify(&super::linked::request::check_topics_at());
+            link.notify(&CheckTopics.request());
         }
         let engine = &mut self.shard.lock().engine;
         let Some((user, ..)) = engine.principal_of(self.id) else { return };
@@ -43,7 +46,7 @@ impl Session {
     /// Like [`Self::topic_keys`], and also works on a node's home.
     #[doc(hidden)]
     pub async fn bound_topics(&mut self, queue: &str) -> Result<BTreeSet<String>, Refusal> {
-        self.topic_keys_at(self.local_shard(), queue).await
+        self.call(ListTopicKeys { queue }).await
     }
 
     /// Returns the keys with which a queue of this shard is bound to `amq.topic`.

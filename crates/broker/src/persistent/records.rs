@@ -2,6 +2,8 @@
 //!
 //! A record is a message, but it bypasses the alarms and is not counted as published or purged.
 
+use crate::session::call::{Call, Place, Repeat};
+use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use courant_storage::{OpenBatch, Purpose, Ticket, Urgency};
 use serde_bytes::ByteBuf;
 
 use crate::admin::browse::BrowsedMessage;
-use crate::delivery::link::{Link, calls};
+use crate::delivery::link::Link;
 use crate::delivery::outbox::Outbox;
 use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::envelope;
@@ -55,11 +57,27 @@ pub(super) struct Appender {
 /// The body of a record, and the delivery that is acked with it.
 pub(super) type Body = (ByteBuf, Option<Handle>);
 
-calls! {
-    /// Appends records, and waits for their commit.
-    async fn store_records_at(session, queue: &str, records: Vec<Body>)
-        -> Result<Vec<Result<MessageId, Refusal>>, Refusal>
-    {
+/// Appends records, and waits for their commit.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StoreRecords<'a> {
+    queue: &'a str,
+    records: Vec<Body>,
+}
+
+impl Call for StoreRecords<'_> {
+    const NAME: &'static str = "store_records_at";
+    type Reply = Result<Vec<Result<MessageId, Refusal>>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::FromStoredOutcome
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, records } = self;
         let mut earlier = HashMap::new();
         if session.may_be_repeated() {
             let stored = session.read_records(queue).await?;
@@ -79,9 +97,29 @@ calls! {
         }
         session.published().await.map(|()| results)
     }
+}
 
-    /// The home does not wait for this, so an error ends the connection.
-    async fn remove_record_at(session, queue: &str, id: MessageId) -> () {
+/// The home does not wait for this, so an error ends the connection.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct RemoveRecord<'a> {
+    queue: &'a str,
+    id: MessageId,
+}
+
+impl Call for RemoveRecord<'_> {
+    const NAME: &'static str = "remove_record_at";
+    type Reply = ();
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) {
+        let Self { queue, id } = self;
         if let Err(refusal) = session.remove_record(queue, id).await {
             session.outbox.close(refusal);
         }
@@ -105,7 +143,7 @@ impl Appender {
             return Ok(results);
         };
         let acks: Vec<_> = records.iter().map(|(_, ack)| ack.map(Selector::One)).collect();
-        let results = link.call(request::store_records_at(queue, records)).await??;
+        let results = link.call(StoreRecords { queue, records }.request()).await??;
         let ended = results.iter().zip(acks).filter_map(|(it, ack)| ack.filter(|_| it.is_ok()));
         link.forget(&ended.collect::<Vec<_>>());
         Ok(results.into_iter().map(|it| Ok((it?, Ticket::default()))).collect())
@@ -204,8 +242,9 @@ impl Session {
         deadline_ms: Option<u64>,
     ) -> Result<MessageId, Refusal> {
         if self.is_at_home() {
-            let mut stored =
-                self.store_records_at(0, queue, vec![(ByteBuf::from(body), None)]).await??;
+            let mut stored = self
+                .call(StoreRecords { queue, records: vec![(ByteBuf::from(body), None)] })
+                .await??;
             return stored.pop().ok_or(Refusal::NotSupported)?;
         }
         let (id, ticket) =
@@ -222,7 +261,7 @@ impl Session {
         id: MessageId,
     ) -> Result<bool, Refusal> {
         if self.is_at_home() {
-            self.notify_until_committed(&request::remove_record_at(queue, id));
+            self.notify_until_committed(&RemoveRecord { queue, id }.request());
             return Ok(true);
         }
         let leaving = match self.take_to_move(queue, id).await {

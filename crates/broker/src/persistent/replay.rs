@@ -3,6 +3,8 @@
 //! A home makes one call for each step, because a call delays the later requests of its link. The
 //! client may be unable to read on until those have run.
 
+use crate::persistent::linked::ContinueReplay;
+use crate::persistent::linked::StartReplay;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,7 +56,7 @@ impl Persistent {
     /// Call this after the subscriptions exist. Later values reach them like any other message.
     pub async fn replay_start(&self, session: &mut Session) -> Result<ReplayStart, Refusal> {
         if session.is_at_home() {
-            return session.replay_start_at(0).await?;
+            return session.call(StartReplay).await?;
         }
         let retained = self.retained().await?;
         let _frozen = retained.freeze().await;
@@ -76,7 +78,7 @@ impl Persistent {
         for _ in 0..PASSES_MAX {
             loop {
                 let next = match link {
-                    Some(_) => session.replay_step_at(0, step.clone(), tag).await??,
+                    Some(_) => session.call(ContinueReplay { step: step.clone(), tag }).await??,
                     None => step.run(self.retained().await?, session, &*format).await?,
                 };
                 let Some(after) = next else { break };

@@ -10,6 +10,7 @@ use crate::persistent::client_ids::report_foreign_id;
 use crate::persistent::deliveries::{
     DeliveryLog, MessageCopy, Progress, SentDelivery, StoredDelivery,
 };
+use crate::persistent::linked::SetSessionExpiry;
 use std::collections::{BTreeMap, HashMap};
 
 use courant_engine::collections::OrderBy as _;
@@ -575,7 +576,7 @@ impl ClientState {
 
     /// Changes how long the session outlives its connection. Other queue settings stay as they are.
     pub async fn set_expiry(&self, session: &mut Session, expiry_s: u32) -> Result<(), Refusal> {
-        session.set_session_expiry_at(session.local_shard(), self.queues(), expiry_s).await?
+        session.call(SetSessionExpiry { queues: self.queues(), expiry_s }).await?
     }
 
     /// Deletes the session with its messages.

@@ -4,6 +4,7 @@
 //! time therefore runs only once, even if the process crashes or the clock is set back a little.
 
 pub(crate) mod calendar;
+pub(crate) mod calls;
 mod correction;
 mod merge;
 pub(crate) mod thread;
@@ -13,9 +14,12 @@ use crate::message::confirm::ConfirmLevel;
 use crate::message::destination::{Destination, Target, bound_queue_problem, name_of};
 use crate::message::envelope::{self, Envelope};
 use crate::platform::tasks;
+use crate::schedule::calls::EndSchedule;
+use crate::schedule::calls::ReadScheduleMessage;
+use crate::schedule::calls::RunSchedule;
+use crate::schedule::calls::SetSchedule;
 use crate::session::Session;
 use crate::session::publish::Outgoing;
-use crate::session::transaction::{Run, With};
 use crate::shard::Shard;
 use crate::shard::state::State;
 use crate::stats::audit::Audit;
@@ -207,10 +211,16 @@ impl Session {
         name: &str,
         change: &ScheduleChange<'_>,
     ) -> Result<(), Refused> {
+        let stored = self.call(SetSchedule { name, change: change.into() }).await;
+        stored.map_err(|refusal| Refused::about(refusal, name))?
+    }
+
+    pub(crate) async fn store_schedule(
+        &mut self,
+        name: &str,
+        change: &ScheduleChange<'_>,
+    ) -> Result<(), Refused> {
         let about = |refusal| Refused::about(refusal, name);
-        if let Some(shard) = self.other_shard(name) {
-            return self.set_schedule_at(shard, name, change.into()).await.map_err(about)?;
-        }
         self.shard.lock().engine.namespace_for(self.id, name).map_err(about)?;
         let there = self.schedule(name).map_err(about)?;
         let now_ms = self.shard.clock.wall_ms();
@@ -251,7 +261,7 @@ impl Session {
     /// Returns the message that a schedule publishes. Requires the configure permission for the
     /// schedule.
     pub async fn schedule_message(&mut self, name: &str) -> Result<ScheduleMessage, Refusal> {
-        let body = self.schedule_message_at(self.owner(name), name).await??.into_vec();
+        let body = self.call(ReadScheduleMessage { name }).await??.into_vec();
         Ok(ScheduleMessage { body })
     }
 
@@ -292,47 +302,13 @@ impl Session {
 
     /// Deletes a schedule.
     pub async fn end_schedule(&mut self, name: &str) -> Result<(), Refusal> {
-        if let Some(shard) = self.other_shard(name) {
-            return self.end_schedule_at(shard, name).await?;
-        }
-        let _change = Arc::clone(&self.shard.schedule_changes).read_owned().await;
-        let id = self.id;
-        self.write_records(|engine, _| Ok([engine.admit_schedule_end(id, name)?])).await.map(drop)
+        self.call(EndSchedule { name }).await?
     }
 
     /// Publishes a schedule's message once, immediately, even if the schedule is paused. This does
     /// not affect its run times. Requires the publish permission for the destination.
     pub async fn run_schedule(&mut self, name: &str) -> Result<(), Refused> {
-        let about = |refusal| Refused::about(refusal, name);
-        if let Some(shard) = self.other_shard(name) {
-            return self.run_schedule_at(shard, name).await.map_err(about)?;
-        }
-        let there = self.schedule(name).map_err(about)?;
-        let to = there.as_ref().and_then(|(_, schedule)| Definition::read(&schedule.definition));
-        if to.is_none_or(|it| self.may_publish(it.to()).is_err()) {
-            // An error must not reveal the schedule or its destination.
-            let engine = &self.shard.lock().engine;
-            if !engine.sees_schedule(self.id, name) {
-                engine.namespace_for(self.id, name).map_err(about)?;
-            }
-        }
-        let (namespace, schedule) = there.ok_or_else(|| about(Refusal::NoSuchSchedule))?;
-        let definition = Definition::read(&schedule.definition);
-        let definition = definition.ok_or_else(|| about(Refusal::NoSuchSchedule))?;
-        let body = self.template_of(&schedule).await.map_err(about)?;
-        let name = Name::new(name.as_bytes()).map_err(|_| about(Refusal::BadName))?;
-        let run = Run { namespace, name, done_ms: 0, ran_ms: self.shard.clock.wall_ms() };
-        if self.is_sharded() {
-            let done = Box::pin(self.run_now_across(&definition, &body, run)).await;
-            return done.map_err(|refusal| Refused::about(refusal, &definition.name));
-        }
-        let to = self.destination(definition.to());
-        let (mut headers, times) = (Vec::new(), (run.ran_ms, self.now_ms()));
-        let (properties, payload) = message_of(&body, &definition, times, &mut headers);
-        let outgoing = outgoing(to, &properties, payload);
-        let done = self.publish_with(&[outgoing], With::Run(run)).await;
-        done.map_err(|undone| Refused::about(undone.refusal, &definition.name))?;
-        self.outbox.committed(self.last_ticket).await.map_err(about)
+        self.call(RunSchedule { name }).await.map_err(|refusal| Refused::about(refusal, name))?
     }
 
     /// Lists up to `count` schedules whose names follow `after`, sorted by name, and returns

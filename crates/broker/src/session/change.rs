@@ -1,14 +1,21 @@
 //! Changes of the topology: declarations, bindings and deletions.
 
 use super::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::sharding::partition::Boxed;
 use crate::stats::audit::Audit;
+use courant_engine::SentTopology;
+use courant_engine::Topology::{
+    Bind, ChangeQueue, DeclareExchange, DeclareNamespace, DeclareQueue, DeclareQueueWith,
+    DeleteExchange, DeleteQueue, Unbind,
+};
 use courant_engine::{
     Admission, BindTo, Effects, Engine, ExchangeKind, ExchangeOptions, Operation, Overflow,
     QueueCounts, QueueOptions, QueuePolicies, QueueRole, Record, Refusal, Topology, WRITTEN_FORMAT,
 };
 use courant_storage::{Purpose, Ticket, Urgency};
 use futures_util::FutureExt as _;
+use serde::{Deserialize, Serialize};
 use std::sync::atomic::Ordering;
 
 /// The most generated names that are tried. A shard that is being added owns none.
@@ -20,12 +27,13 @@ impl Session {
     /// Changes the topology and waits until the change is committed. If the WAL has too much data
     /// in flight, this first waits for capacity.
     pub async fn change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
-        let mut retries = 0;
-        while self.is_sharded() {
-            match self.route_change(request).await {
-                Err(refusal) if self.retries_after(refusal, &mut retries).await => {}
-                done => return done,
-            }
+        self.call_retrying(ChangeTopology { change: request.into() }).await?
+    }
+
+    /// Makes a change whose name belongs to this shard, and waits until it is committed.
+    async fn make_change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
+        if self.is_sharded() {
+            return self.change_among_shards(request).await;
         }
         if let Topology::Bind { exchange, to, .. } = request {
             self.provide(exchange).await?;
@@ -64,7 +72,7 @@ impl Session {
     #[doc(hidden)]
     pub async fn start_change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
         if self.is_sharded() {
-            return self.route_change(request).await;
+            return self.call(ChangeTopology { change: request.into() }).await?;
         }
         let mut audit = Audit::new(&self.reporter.party);
         match self.retry_append(|it| it.begin_change(request, Urgency::Soon, &mut audit)).await {
@@ -323,4 +331,46 @@ fn may_remove(
         || (is_over(applied) && drops(new))
         || (length + counts.retained > 0 && new.expires_ms != old.expires_ms)
         || (counts.retained > 0 && retention(new) != retention(old))
+}
+
+/// Declares, changes, binds, unbinds or deletes something.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct ChangeTopology<'a> {
+    #[serde(borrow)]
+    change: SentTopology<'a>,
+}
+
+impl Call for ChangeTopology<'_> {
+    const NAME: &'static str = "change_at";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        match self.change.get() {
+            DeclareNamespace(_) => Place::Each,
+            DeclareExchange(name, _)
+            | DeleteExchange { name, .. }
+            | DeclareQueue(name, _)
+            | DeclareQueueWith(name, _)
+            | ChangeQueue(name, _)
+            | DeleteQueue { name, .. } => Place::OwnerOf(name),
+            // A binding belongs to its destination.
+            Bind { to, .. } | Unbind { to, .. } => Place::OwnerOf(to.name()),
+        }
+    }
+
+    fn repeat(&self) -> Repeat {
+        match self.change.get() {
+            DeleteQueue { .. } | DeleteExchange { .. } | Unbind { .. } => Repeat::MissingIsDone,
+            DeclareNamespace(_)
+            | DeclareExchange(..)
+            | DeclareQueue(..)
+            | DeclareQueueWith(..)
+            | ChangeQueue(..)
+            | Bind { .. } => Repeat::RunAgain,
+        }
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.make_change(self.change.get()).await
+    }
 }

@@ -5,6 +5,7 @@ use crate::delivery::outlet::Message;
 use crate::memory::pool::SMALL_BYTES_MAX;
 use crate::platform::tasks;
 use crate::session::Session;
+use crate::session::linked::consume::Claim;
 use crate::session::settle_by_id::page_loaded;
 use crate::shard::receiver::Received;
 use crate::shard::{Shard, reader};
@@ -76,7 +77,7 @@ impl Session {
     ) -> Result<Claimed, Refusal> {
         if let Some(shard) = self.other_shard(queue) {
             self.note_consuming(shard);
-            return Ok(self.claim_at(shard, queue, settling, visibility_ms).await??.into_claimed());
+            return Ok(self.call(Claim { queue, settling, visibility_ms }).await??.into_claimed());
         }
         let shard = Arc::clone(&self.shard);
         loop {

@@ -4,6 +4,7 @@
 //! releases its subscriptions, unacked deliveries and exclusive queues.
 
 pub(crate) mod backpressure;
+pub(crate) mod call;
 pub(crate) mod capacity;
 pub(crate) mod change;
 pub(crate) mod claim;

@@ -87,11 +87,6 @@ impl Session {
         self.resumable.as_ref().is_some_and(|it| it.request <= it.seen_up_to)
     }
 
-    /// Fails if [`Self::may_be_repeated`] is true, for a request that must not run twice.
-    pub(crate) fn reject_repetition(&self) -> Result<(), Refusal> {
-        if self.may_be_repeated() { Err(Refusal::LeaderChanged) } else { Ok(()) }
-    }
-
     /// Adds an event for the home, if the session is resumable.
     pub(crate) fn tell_home(&mut self, kind: u8, write: impl FnOnce(&mut Vec<u8>)) {
         if let Some(resumable) = &mut self.resumable {

@@ -2,10 +2,12 @@
 
 use crate::limits::SHARD;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::stats::Stats;
 use courant_engine::partition::shard_of_seq;
 use courant_engine::queue::chunks::Position;
 use courant_engine::{Effects, Engine, Lease, MessageId, Operation, Refusal, Verdict};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::futures::Notified;
@@ -60,23 +62,65 @@ impl Session {
         messages: &[(MessageId, Option<Lease>)],
         (verdict, text): (Verdict, &str),
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        let text = courant_engine::excerpt(text);
-        if let Some(shard) = self.other_shard(queue) {
-            return self.settle_in_at(shard, queue, messages.to_vec(), (verdict, text)).await?;
-        }
-        let shard = Arc::clone(&self.shard);
+        let verdict = (verdict, courant_engine::excerpt(text));
+        self.call(SettleIn { queue, messages: messages.to_vec(), verdict }).await?
+    }
+
+    /// Returns for each message whether it is still in a queue, either ready or unacked. Requires
+    /// the permission to consume. This loads the parts of the queue that have these messages.
+    pub async fn are_queued(
+        &mut self,
+        queue: &str,
+        messages: &[MessageId],
+    ) -> Result<Vec<bool>, Refusal> {
+        self.call(AreQueued { queue, messages: messages.to_vec() }).await?
+    }
+
+    /// Acknowledges every message of a queue up to and including `last`, whether or not a consumer
+    /// holds it.
+    pub async fn acknowledge_up_to(&mut self, queue: &str, last: MessageId) -> Result<(), Refusal> {
+        self.call(AcknowledgeUpTo { queue, last }).await?
+    }
+}
+
+/// Applies a verdict to messages of a queue by their IDs.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SettleIn<'a> {
+    queue: &'a str,
+    messages: Vec<(MessageId, Option<Lease>)>,
+    #[serde(borrow)]
+    verdict: (Verdict, &'a str),
+}
+
+impl Call for SettleIn<'_> {
+    const NAME: &'static str = "settle_in_at";
+    type Reply = Result<Vec<Result<(), Refusal>>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, messages, verdict } = self;
+        let (verdict, text) = verdict;
+        let current = |lease: Option<Lease>| lease.map(|it| session.current_lease(it));
+        let shard = Arc::clone(&session.shard);
         let mut results = vec![Err(Refusal::NoSuchMessage); messages.len()];
         let there = messages.iter().enumerate().filter(|(_, (id, _))| id.shard == SHARD);
         let mut left: Vec<_> =
-            there.map(|(index, (id, lease))| (index, (id.seq, *lease))).collect();
+            there.map(|(index, (id, lease))| (index, (id.seq, current(*lease)))).collect();
         loop {
             let loaded = shard.loaded.notified();
             let wanted: Vec<_> = left.iter().map(|(_, message)| *message).collect();
-            let settled = shard.update_with(&mut self.touched, |state| {
+            let settled = shard.update_with(&mut session.touched, |state| {
                 let now_ms = shard.clock.now_ms();
-                let id = state.engine.queue_of(self.id, Operation::Consume, queue)?;
+                let id = state.engine.queue_of(session.id, Operation::Consume, queue)?;
                 let (said, effects) = (((verdict, text), now_ms), &mut state.effects);
-                state.engine.settle_in((self.id, id), &wanted, said, effects)
+                state.engine.settle_in((session.id, id), &wanted, said, effects)
             })?;
             let mut settled = settled?.into_iter();
             left.retain(|(index, _)| match settled.next().flatten() {
@@ -98,25 +142,37 @@ impl Session {
         }
         Ok(results)
     }
+}
 
-    /// Returns for each message whether it is still in a queue, either ready or unacked. Requires
-    /// the permission to consume. This loads the parts of the queue that have these messages.
-    pub async fn are_queued(
-        &mut self,
-        queue: &str,
-        messages: &[MessageId],
-    ) -> Result<Vec<bool>, Refusal> {
-        if let Some(shard) = self.other_shard(queue) {
-            return self.are_queued_at(shard, queue, messages.to_vec()).await?;
-        }
-        let shard = Arc::clone(&self.shard);
+/// Tells which messages are still in a queue.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AreQueued<'a> {
+    queue: &'a str,
+    messages: Vec<MessageId>,
+}
+
+impl Call for AreQueued<'_> {
+    const NAME: &'static str = "are_queued_at";
+    type Reply = Result<Vec<bool>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, messages } = self;
+        let shard = Arc::clone(&session.shard);
         let numbers: Vec<_> = messages.iter().map(|id| id.seq).collect();
         let deadline = tokio::time::Instant::now() + PAGE_PATIENCE;
         loop {
             let loaded = shard.loaded.notified();
-            let found = shard.update_with(&mut self.touched, |state| {
-                let id = state.engine.queue_of(self.id, Operation::Consume, queue)?;
-                state.engine.are_queued((self.id, id), &numbers, &mut state.effects)
+            let found = shard.update_with(&mut session.touched, |state| {
+                let id = state.engine.queue_of(session.id, Operation::Consume, queue)?;
+                state.engine.are_queued((session.id, id), &numbers, &mut state.effects)
             })?;
             if let Some(found) = found? {
                 return Ok(found);
@@ -124,25 +180,41 @@ impl Session {
             tokio::time::timeout_at(deadline, loaded).await.map_err(|_| Refusal::BodyUnreadable)?;
         }
     }
+}
 
-    /// Acknowledges every message of a queue up to and including `last`, whether or not a consumer
-    /// holds it.
-    pub async fn acknowledge_up_to(&mut self, queue: &str, last: MessageId) -> Result<(), Refusal> {
-        if let Some(shard) = self.other_shard(queue) {
-            return self.acknowledge_up_to_at(shard, queue, last).await?;
-        }
+/// Acknowledges the messages of a queue up to `last`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AcknowledgeUpTo<'a> {
+    queue: &'a str,
+    last: MessageId,
+}
+
+impl Call for AcknowledgeUpTo<'_> {
+    const NAME: &'static str = "acknowledge_up_to_at";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, last } = self;
         // A higher number from another shard would acknowledge the whole queue.
-        if last.shard != SHARD || self.is_sharded() && shard_of_seq(last.seq) > self.here() {
+        if last.shard != SHARD || session.is_sharded() && shard_of_seq(last.seq) > session.here() {
             return Err(Refusal::NoSuchMessage);
         }
-        let shard = Arc::clone(&self.shard);
+        let shard = Arc::clone(&session.shard);
         let mut from = Position::default();
         loop {
             let loaded = shard.loaded.notified();
-            let next = shard.update_with(&mut self.touched, |state| {
-                let id = state.engine.queue_of(self.id, Operation::Consume, queue)?;
+            let next = shard.update_with(&mut session.touched, |state| {
+                let id = state.engine.queue_of(session.id, Operation::Consume, queue)?;
                 let (up_to, effects) = ((last.seq, from), &mut state.effects);
-                state.engine.acknowledge_up_to((self.id, id), up_to, effects)
+                state.engine.acknowledge_up_to((session.id, id), up_to, effects)
             })?;
             let Some(next) = next? else { return Ok(()) };
             if next == from {

@@ -4,38 +4,132 @@
 //! advance with queue settings, or is created by the first session that joins it.
 
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use courant_engine::exchange::{ALL_TOPICS, has_wildcard, provided};
 use courant_engine::internal::role::subscriber_queue;
 use courant_engine::{
     BindTo, ExchangeOptions, Operation, QueueOptions, QueuePolicies, Refusal, Topology,
 };
+use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 use std::sync::Arc;
 
-crate::delivery::link::calls! {
-    /// Runs [`Session::declare_subscriber_with`] on the topic's shard.
-    async fn declare_subscriber_at(
-        session,
-        topic: &str,
-        key: &Bytes,
-        name: &str,
-        policies: QueuePolicies,
-    ) -> Result<(), Refusal> {
-        session.declare_subscriber_with(topic, key, name, &policies).await
+/// Creates the queue of a durable subscriber, and binds it to its topic.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DeclareSubscriber<'a> {
+    topic: &'a str,
+    #[serde(borrow)]
+    key: &'a Bytes,
+    name: &'a str,
+    policies: QueuePolicies,
+}
+
+impl Call for DeclareSubscriber<'_> {
+    const NAME: &'static str = "declare_subscriber_at";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.topic)
     }
 
-    /// Runs [`Session::delete_subscriber`] on the topic's shard.
-    async fn delete_subscriber_at(session, topic: &str, name: &str, conditions: (bool, bool))
-        -> Result<(), Refusal> = delete_subscriber.await;
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
 
-    /// Runs [`Session::join_group_queue`] on the queue's shard.
-    async fn join_group_at(
-        session,
-        pattern: &str,
-        queue: &str,
-        policies: QueuePolicies,
-    ) -> Result<String, Refusal> {
-        session.join_group_queue(pattern, queue.to_owned(), &policies).await
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { topic, key, name, policies } = self;
+        let queue = subscriber_queue(topic, name);
+        let (exchange, key) = session.listen_at(topic, key).await?;
+        session.allow_hearing(exchange, key)?;
+        {
+            // A queue without its binding would receive nothing, so create both or neither.
+            let engine = &session.shard.lock().engine;
+            let found = engine.queue_of(session.id, Operation::Consume, &queue);
+            if found == Err(Refusal::NoSuchQueue) {
+                engine.could_bind(session.id, exchange, key)?;
+            }
+        }
+        session.declare_queue_with(&queue, &policies).await?;
+        let to = BindTo::Queue(&queue);
+        session.change(Topology::Bind { exchange, to, key }).await
+    }
+}
+
+/// Deletes the queue of a durable subscriber.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DeleteSubscriber<'a> {
+    topic: &'a str,
+    name: &'a str,
+    conditions: (bool, bool),
+}
+
+impl Call for DeleteSubscriber<'_> {
+    const NAME: &'static str = "delete_subscriber_at";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.topic)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::MissingIsDone
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { topic, name, conditions } = self;
+        let (if_empty, if_unused) = conditions;
+        let name = &subscriber_queue(topic, name);
+        let exchange = if session.is_topic_pattern(topic) { ALL_TOPICS } else { topic };
+        match session.allow_hearing(exchange, topic.as_bytes()) {
+            // A shard has `amq.topic` only once it needs it.
+            Err(Refusal::NoSuchExchange) if !session.is_own(exchange) => {}
+            allowed => allowed?,
+        }
+        match session.change(Topology::DeleteQueue { name, if_empty, if_unused }).await {
+            Err(Refusal::NoSuchQueue) => Err(Refusal::NoSuchSubscriber),
+            done => done,
+        }
+    }
+}
+
+/// Creates and binds a group's queue if necessary, and returns its name.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct JoinGroup<'a> {
+    pattern: &'a str,
+    queue: &'a str,
+    policies: QueuePolicies,
+}
+
+impl Call for JoinGroup<'_> {
+    const NAME: &'static str = "join_group_at";
+    type Reply = Result<String, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { pattern, queue, policies } = self;
+        let shard = Arc::clone(&session.shard);
+        let is_there = shard.lock().engine.is_group(session.id, queue, pattern);
+        // Until it is bound, the group's queue looks like any other queue of that name.
+        let _alone = if is_there { None } else { Some(shard.joining.lock().await) };
+        {
+            let engine = &mut shard.lock().engine;
+            engine.join_group(session.id, queue, pattern);
+            engine.join_unbound_group(session.id, queue, pattern);
+        }
+        if session.inspect(queue) == Err(Refusal::NoSuchQueue) {
+            // While shards are added, the caller retries, because the group may need another name.
+            session.change_one(Topology::DeclareQueueWith(queue, &policies)).await?;
+        }
+        let (exchange, to, key) = (ALL_TOPICS, BindTo::Queue(queue), pattern.as_bytes());
+        session.change(Topology::Bind { exchange, to, key }).await?;
+        Ok(queue.to_owned())
     }
 }
 
@@ -93,25 +187,8 @@ impl Session {
         name: &str,
         policies: &QueuePolicies,
     ) -> Result<(), Refusal> {
-        if let Some(shard) = self.other_shard(topic) {
-            let key = Bytes::new(key);
-            let sent = self.declare_subscriber_at(shard, topic, key, name, policies.clone());
-            return sent.await?;
-        }
-        let queue = subscriber_queue(topic, name);
-        let (exchange, key) = self.listen_at(topic, key).await?;
-        self.allow_hearing(exchange, key)?;
-        {
-            // A queue without its binding would receive nothing, so create both or neither.
-            let engine = &self.shard.lock().engine;
-            let found = engine.queue_of(self.id, Operation::Consume, &queue);
-            if found == Err(Refusal::NoSuchQueue) {
-                engine.could_bind(self.id, exchange, key)?;
-            }
-        }
-        self.declare_queue_with(&queue, policies).await?;
-        let to = BindTo::Queue(&queue);
-        self.change(Topology::Bind { exchange, to, key }).await
+        let (key, policies) = (Bytes::new(key), policies.clone());
+        self.call(DeclareSubscriber { topic, key, name, policies }).await?
     }
 
     /// Deletes a durable subscriber and its messages.
@@ -121,22 +198,7 @@ impl Session {
         name: &str,
         (if_empty, if_unused): (bool, bool),
     ) -> Result<(), Refusal> {
-        if let Some(shard) = self.other_shard(topic) {
-            return self.delete_subscriber_at(shard, topic, name, (if_empty, if_unused)).await?;
-        }
-        let name = &subscriber_queue(topic, name);
-        let exchange = if self.is_topic_pattern(topic) { ALL_TOPICS } else { topic };
-        match self.allow_hearing(exchange, topic.as_bytes()) {
-            // A shard has `amq.topic` only once it needs it.
-            Err(Refusal::NoSuchExchange) if !self.is_own(exchange) => {}
-            allowed => allowed?,
-        }
-        match self.change(Topology::DeleteQueue { name, if_empty, if_unused }).await {
-            // The previous leader may have deleted it for this very request.
-            Err(Refusal::NoSuchQueue) if self.may_be_repeated() => Ok(()),
-            Err(Refusal::NoSuchQueue) => Err(Refusal::NoSuchSubscriber),
-            done => done,
-        }
+        self.call(DeleteSubscriber { topic, name, conditions: (if_empty, if_unused) }).await?
     }
 
     /// Creates a durable subscriber unless it exists with any settings. Returns its queue's name.
@@ -194,28 +256,9 @@ impl Session {
         if courant_engine::internal::is_internal(&queue) {
             return Err(Refusal::ReservedName);
         }
-        if let Some(shard) = self.other_shard(&queue) {
-            // The subscription passes this permission on, so that the next leader has it too.
-            self.shard.lock().engine.join_group(self.id, &queue, pattern);
-            let sent = self.join_group_at(shard, pattern, &queue, policies.clone());
-            return sent.await?;
-        }
-        let shard = Arc::clone(&self.shard);
-        let is_there = shard.lock().engine.is_group(self.id, &queue, pattern);
-        // Until it is bound, the group's queue looks like any other queue of that name.
-        let _alone = if is_there { None } else { Some(shard.joining.lock().await) };
-        {
-            let engine = &mut shard.lock().engine;
-            engine.join_group(self.id, &queue, pattern);
-            engine.join_unbound_group(self.id, &queue, pattern);
-        }
-        if self.inspect(&queue) == Err(Refusal::NoSuchQueue) {
-            // While shards are added, the caller retries, because the group may need another name.
-            self.change_one(Topology::DeclareQueueWith(&queue, policies)).await?;
-        }
-        let (exchange, to, key) = (ALL_TOPICS, BindTo::Queue(&queue), pattern.as_bytes());
-        self.change(Topology::Bind { exchange, to, key }).await?;
-        Ok(queue)
+        // A subscription on another shard passes this permission on, so that the next leader has it too.
+        self.shard.lock().engine.join_group(self.id, &queue, pattern);
+        self.call(JoinGroup { pattern, queue: &queue, policies: policies.clone() }).await?
     }
 
     /// Checks that an exchange exists, and that the session may consume from it with this key.

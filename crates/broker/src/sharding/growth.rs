@@ -2,12 +2,13 @@
 //!
 //! `node/growth.rs` in the cluster crate takes the steps.
 
-use crate::delivery::link::calls;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::sharding::partition::Partition;
 use crate::sharding::topology::table::await_leadership;
 use courant_engine::partition::{Layout, shard_of_seq};
 use courant_engine::{Definition, Record, Refusal};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,12 +24,12 @@ impl Partition {
     /// cluster has never added shards.
     pub async fn next_layout(&self) -> Result<Option<Arc<Layout>>, Refusal> {
         let known = Some(self.layout.get().stage()).filter(|it| it.0 > 0);
-        self.call(0, "/", request::layout_after_at(known)).await
+        self.call(0, "/", FetchLayout { known }.request()).await
     }
 
     /// Stores a layout on a shard. If it is frozen, returns the prefixes that have to stay there.
     pub async fn store_layout(&self, shard: u16, layout: Arc<Layout>) -> Result<Vec<u64>, Refusal> {
-        self.call(shard, "/", request::store_layout_at(layout)).await?
+        self.call(shard, "/", StoreLayout { layout }.request()).await?
     }
 }
 
@@ -46,8 +47,25 @@ impl Session {
     }
 }
 
-calls! {
-    async fn layout_after_at(session, known: Option<(u16, bool, bool)>) -> Option<Arc<Layout>> {
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FetchLayout {
+    known: Option<(u16, bool, bool)>,
+}
+
+impl Call for FetchLayout {
+    const NAME: &'static str = "layout_after_at";
+    type Reply = Option<Arc<Layout>>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { known } = self;
         await_leadership(&session.shard).await;
         let mut changes = session.shard.routing.changes.subscribe();
         loop {
@@ -58,8 +76,27 @@ calls! {
             _ = changes.changed().await;
         }
     }
+}
 
-    async fn store_layout_at(session, layout: Arc<Layout>) -> Result<Vec<u64>, Refusal> {
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StoreLayout {
+    layout: Arc<Layout>,
+}
+
+impl Call for StoreLayout {
+    const NAME: &'static str = "store_layout_at";
+    type Reply = Result<Vec<u64>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { layout } = self;
         match session.shard.partition.get().cloned() {
             Some(partition) if partition.shard > 0 => partition.reconcile_once().await?,
             // The only shard so far has yet to start its next term.

@@ -165,6 +165,14 @@ pub enum BindTo<'a> {
     Exchange(&'a str),
 }
 
+impl<'a> BindTo<'a> {
+    /// Returns the name of the queue or exchange.
+    pub fn name(self) -> &'a str {
+        let (Self::Queue(name) | Self::Exchange(name)) = self;
+        name
+    }
+}
+
 /// The destination of a binding, by ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Target {

@@ -17,6 +17,7 @@ mod object;
 mod overview;
 mod push;
 mod request;
+mod route;
 mod user;
 
 pub use crate::ordered::Ordered;
@@ -35,6 +36,8 @@ pub use request::{
     Check, CloseConnection, Collection, ExchangeKind, ExchangeWith, List, NewExchange, NewPolicy,
     NewSchedule, Redrive, Request,
 };
+#[doc(hidden)]
+pub use route::{Repeat, Route, Runner};
 pub use user::{MergedUser, NewToken, NewUser, Role, Secret, Token, User};
 
 /// Queue settings by name. Durations are in milliseconds and sizes are in bytes.

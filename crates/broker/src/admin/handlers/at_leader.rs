@@ -6,32 +6,51 @@ use crate::admin::convert::fields::Record;
 use crate::delivery::link::Repeats;
 use crate::error::Refused;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::sharding::admin::merged::Merged;
 use courant_engine::Refusal;
-use courant_wire::admin::{Answer, Collection, List, Page, Request};
-use serde::Serialize;
+use courant_wire::admin::{Answer, Page, Request, Runner};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
-crate::delivery::link::calls! {
-    /// Runs a request. It and its answer are JSON.
-    async fn execute_at(session, request: &str) -> Result<String, Refused> {
-        let request = from_json(request)?;
-        let (mut is_repeated, mut repeats) = (session.may_be_repeated(), Repeats::start());
-        if is_repeated && !is_repeatable(&request)? {
-            return Err(Refusal::LeaderChanged.into());
+/// Runs a request. It and its answer are JSON.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Execute<'a> {
+    request: &'a str,
+}
+
+impl Call for Execute<'_> {
+    const NAME: &'static str = "execute_at";
+    type Reply = Result<String, Refused>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        // `run` applies the other rules, because it also repeats the request by itself.
+        match from_json(self.request).and_then(|it| repeat_of(&it)) {
+            Ok(Repeat::Fail) => Repeat::Fail,
+            _ => Repeat::RunAgain,
         }
-        let is_gone = |it: Refusal| match request {
-            // A missing policy has no error of its own.
-            Request::DeletePolicy { .. } => it == Refusal::BadPolicy,
-            _ => is_removal(&request) && it.name().starts_with("no-such-"),
-        };
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { request } = self;
+        let request = from_json(request)?;
+        let (repeat, mut repeats) = (repeat_of(&request)?, Repeats::start());
+        let mut is_repeated = session.may_be_repeated();
         loop {
             let mut twin = twin_with_links(session)?.filter(|_| !is_nameless(&request));
             let answer = twin.as_mut().unwrap_or(session).execute(&request).await;
             match answer.as_ref().map_err(|it| it.refusal) {
-                Err(it) if is_repeated && is_gone(it) => return to_json(&Answer::Done),
+                Err(it)
+                    if is_repeated && repeat == Repeat::MissingIsDone && is_gone(&request, it) =>
+                {
+                    return to_json(&Answer::Done);
+                }
                 // The links of a twin do not survive a leader change on another shard.
-                Err(Refusal::LeaderChanged) if twin.is_some() && is_repeatable(&request)? => {
+                Err(Refusal::LeaderChanged) if twin.is_some() && repeat != Repeat::Fail => {
                     if !repeats.try_again().await {
                         return to_json(&answer?);
                     }
@@ -41,43 +60,65 @@ crate::delivery::link::calls! {
             is_repeated = true;
         }
     }
+}
 
-    pub(super) async fn list_fields_at(session, list: &str, part_bytes: usize)
-        -> Result<Merged<Page<Record>>, Refused>
-    {
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ListFields<'a> {
+    pub(crate) list: &'a str,
+    pub(crate) part_bytes: usize,
+}
+
+impl Call for ListFields<'_> {
+    const NAME: &'static str = "list_fields_at";
+    type Reply = Result<Merged<Page<Record>>, Refused>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { list, part_bytes } = self;
         let mut twin = twin_with_links(session)?;
         list_fields(twin.as_mut().unwrap_or(session), &from_json(list)?, part_bytes).await
     }
+}
 
-    pub(super) async fn object_fields_at(session, target: &str) -> Result<Record, Refused> {
-        object_fields(twin_with_links(session)?.as_mut().unwrap_or(session), target).await
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ShowFields<'a> {
+    pub(crate) target: &'a str,
+}
+
+impl Call for ShowFields<'_> {
+    const NAME: &'static str = "object_fields_at";
+    type Reply = Result<Record, Refused>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        object_fields(twin_with_links(session)?.as_mut().unwrap_or(session), self.target).await
     }
 }
 
-/// Returns true if the home runs a request by itself, and calls the owners of its names. Only those
-/// links can use the connection's exclusive queues, and they also survive a leader change.
-pub(super) fn is_routed_by_home(session: &Session, request: &Request) -> bool {
-    use Request as R;
-    session.shards().len() > 1
-        && !is_nameless(request)
-        && !matches!(request, R::Explain { target, .. } if target.is_empty())
-        && matches!(
-            request,
-            R::DeclareQueue { .. }
-                | R::ChangeQueue { .. }
-                | R::DeclareTopic { .. }
-                | R::DeclareExchange(_)
-                | R::DeclareSubscriber { .. }
-                | R::Delete { .. }
-                | R::Bind { .. }
-                | R::Unbind { .. }
-                | R::Check(_)
-                | R::Purge { .. }
-                | R::Remove { .. }
-                | R::Move { .. }
-                | R::Explain { .. }
-                | R::List(List { what: Collection::Messages, .. })
-        )
+/// Returns true if the leader of shard 0 has to run a request for this session.
+///
+/// With several shards, a home calls the owners of names by itself. Only those links can use the
+/// connection's exclusive queues, and they also survive a leader change.
+pub(super) fn is_for_leader(session: &Session, request: &Request) -> bool {
+    match request.route().place {
+        Runner::Session => session.is_at_home() && session.shards().len() <= 1,
+        Runner::Leader => session.is_at_home(),
+        Runner::FirstShard => session.here() != 0,
+    }
 }
 
 /// Returns true for the declaration of a queue that shard 0 has to name, and then owns.
@@ -90,55 +131,24 @@ fn twin_with_links(session: &Session) -> Result<Option<Session>, Refusal> {
     session.is_sharded().then(|| session.detached()).transpose()
 }
 
-/// Returns true if the request removes something, which a second run then does not find.
-fn is_removal(request: &Request) -> bool {
-    use Request as R;
-    matches!(
-        request,
-        R::Delete { .. }
-            | R::Unbind { .. }
-            | R::DeleteSchedule { .. }
-            | R::DeletePolicy { .. }
-            | R::DeleteUser { .. }
-            | R::DeleteToken { .. }
-            | R::DeleteRole { .. }
-    )
+/// Returns true if an error means that the target of a removal does not exist.
+fn is_gone(request: &Request, refusal: Refusal) -> bool {
+    match request {
+        // A missing policy has no error of its own.
+        Request::DeletePolicy { .. } => refusal == Refusal::BadPolicy,
+        _ => refusal.is_missing(),
+    }
 }
 
-/// Returns true if a second run of the request can do no harm.
-fn is_repeatable(request: &Request) -> Result<bool, Refused> {
-    use Request as R;
+fn repeat_of(request: &Request) -> Result<Repeat, Refused> {
     Ok(match request {
-        // A first queue would stay under a name that nobody knows, unless it ends with its owner.
-        R::DeclareQueue { name, settings } if name.is_empty() => {
-            convert::settings::read(settings)?.exclusive
+        // A second queue does no harm if both end with their connection.
+        Request::DeclareQueue { settings, .. }
+            if is_nameless(request) && convert::settings::read(settings)?.exclusive =>
+        {
+            Repeat::RunAgain
         }
-        R::DeclareQueue { .. }
-        | R::ChangeQueue { .. }
-        | R::DeclareTopic { .. }
-        | R::DeclareExchange(_)
-        | R::DeclareExchangeWith(_)
-        | R::DeclareSubscriber { .. }
-        | R::DeclareNamespace { .. }
-        | R::Bind { .. }
-        | R::SetPolicy(_)
-        | R::SetSchedule(_)
-        | R::Purge { .. }
-        | R::Check(_)
-        | R::Show { .. }
-        | R::List(_)
-        | R::Stats
-        | R::Overview { .. }
-        | R::Explain { .. }
-        | R::Outcomes
-        | R::Find(_)
-        | R::MessageStatus { .. }
-        | R::Partial { .. }
-        | R::ShowPush { .. }
-        | R::ListPushes { .. } => true,
-        // The first run may have created a token that nobody knows.
-        R::CreateToken(_) => false,
-        _ => is_removal(request) || super::users::serves(request),
+        _ => request.route().repeat,
     })
 }
 
@@ -151,5 +161,5 @@ fn from_json<T: DeserializeOwned>(json: &str) -> Result<T, Refused> {
 }
 
 pub(super) async fn execute(session: &mut Session, request: &Request) -> Result<Answer, Refused> {
-    from_json(&session.execute_at(0, &to_json(request)?).await??)
+    from_json(&session.call(Execute { request: &to_json(request)? }).await??)
 }

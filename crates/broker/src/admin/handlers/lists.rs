@@ -4,6 +4,8 @@ use super::{at_leader, objects};
 use crate::admin::browse::PREVIEW_BYTES_MAX;
 use crate::admin::convert::fields::{self, Record};
 use crate::admin::convert::{input, object};
+use crate::admin::handlers::at_leader::ListFields;
+use crate::admin::handlers::at_leader::ShowFields;
 use crate::admin::list::{self, Item, ListRequest};
 use crate::error::Refused;
 use crate::schedule::ScheduleReport;
@@ -80,9 +82,8 @@ pub async fn list_fields(
     list: &List,
     part_bytes: usize,
 ) -> Result<Merged<Page<Record>>, Refused> {
-    if session.is_at_home() && !at_leader::is_routed_by_home(session, &Request::List(list.clone()))
-    {
-        return session.list_fields_at(0, &at_leader::to_json(list)?, part_bytes).await?;
+    if at_leader::is_for_leader(session, &Request::List(list.clone())) {
+        return session.call(ListFields { list: &at_leader::to_json(list)?, part_bytes }).await?;
     }
     let mut merged = fetch(session, list).await?;
     let EntryPage { entries, next } = std::mem::take(&mut merged.value);
@@ -102,7 +103,7 @@ pub async fn list_fields(
 /// Like [`list_fields`], for one queue or exchange. Its name is left out.
 pub async fn object_fields(session: &mut Session, target: &str) -> Result<Record, Refused> {
     if session.is_at_home() {
-        return session.object_fields_at(0, target).await?;
+        return session.call(ShowFields { target }).await?;
     }
     let shown = objects::show(session, input::resource(target, None)?).await;
     let entry = session.describe(shown.map_err(|it| session.with_details(it))?).await?;

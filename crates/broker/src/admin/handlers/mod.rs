@@ -24,6 +24,7 @@ use crate::error::Refused;
 use crate::session::Session;
 use crate::sharding::partition::Boxed;
 use courant_engine::{ExchangeKind, ExchangeOptions, Refusal};
+use courant_wire::admin::Runner;
 use courant_wire::admin::{Answer, Request};
 
 /// The shard whose quota applies to a request.
@@ -79,9 +80,7 @@ impl Session {
 /// Hides the type of the future, so that other crates do not compile all handlers again.
 fn run<'a>(session: &'a mut Session, request: &'a Request) -> Boxed<'a, Result<Answer, Refused>> {
     Box::pin(async move {
-        let is_for_shard_0 = session.here() != 0 && users::serves(request);
-        if is_for_shard_0 || session.is_at_home() && !at_leader::is_routed_by_home(session, request)
-        {
+        if at_leader::is_for_leader(session, request) {
             return at_leader::execute(session, request).await;
         }
         match run_topology(session, request).await {
@@ -201,7 +200,9 @@ async fn run_other(session: &mut Session, request: &Request) -> Result<Answer, R
             }
             run(&mut owner, &request).await
         }
-        _ if users::serves(request) => Box::pin(users::run(session, request)).await,
+        _ if request.route().place == Runner::FirstShard => {
+            Box::pin(users::run(session, request)).await
+        }
         _ => Box::pin(pushes::run(session, request)).await,
     }
 }

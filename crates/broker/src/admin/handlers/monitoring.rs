@@ -9,7 +9,9 @@ use crate::admin::request::Resource;
 use crate::error::Refused;
 use crate::message::destination::Destination;
 use crate::session::Session;
-use crate::sharding::admin::merged::{Merged, calls::request};
+use crate::session::call::Call as _;
+use crate::sharding::admin::merged::Merged;
+use crate::sharding::admin::merged::calls::CountOutcomes;
 use courant_engine::{MessageId, Refusal};
 use courant_wire::admin::{self as model, Answer, FoundMessage, Request};
 
@@ -36,8 +38,8 @@ pub(super) async fn read(
 }
 
 pub(super) async fn outcomes(session: &mut Session) -> Result<Answer, Refused> {
-    let mut sums = session.outcomes_at(session.here()).await??;
-    for (_, part) in session.gather(request::outcomes_at()).await {
+    let mut sums = session.call(CountOutcomes).await??;
+    for (_, part) in session.gather(CountOutcomes.request()).await {
         sums.iter_mut().zip(part??).for_each(|(sum, more)| *sum += more);
     }
     let names = ["acked", "failed", "redelivered"].map(String::from);

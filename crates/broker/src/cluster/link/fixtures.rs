@@ -16,7 +16,7 @@ const RECORD: &str = "COURANT_RECORD=1 cargo test -p courant --lib link::fixture
 
 #[test]
 fn every_call_matches_its_fixture() {
-    check("calls", &super::dispatch::signatures());
+    check("calls", &super::registry::signatures());
 }
 
 #[test]
@@ -185,11 +185,16 @@ impl<'de> Visitor<'de> for TreeVisitor {
 
 #[test]
 fn only_a_compatible_change_can_be_recorded() {
+    #[derive(Serialize, Deserialize)]
+    struct CopyQueue {
+        from: String,
+        to: String,
+    }
     macro_rules! replying {
         ($kind:tt $body:tt) => {{
             #[derive(Serialize, Deserialize)]
             $kind Reply $body
-            Signature::call::<(&str, &str), Reply>("copy", &["from", "to"])
+            Signature::call::<CopyQueue, Reply>("copy")
         }};
     }
     let recorded = extended(&replying!(struct { count: Option<u64> }), "").unwrap();

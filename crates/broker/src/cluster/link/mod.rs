@@ -3,11 +3,11 @@
 //! The link of another shard has a connection of its own. The links of a home share one stream
 //! (`stream.rs`), and continue at the next leader (`homes.rs`). `server.rs` runs either type.
 
-mod dispatch;
 #[cfg(test)]
 mod fixtures;
 mod homes;
 mod outlet;
+mod registry;
 mod requests;
 mod server;
 mod stream;

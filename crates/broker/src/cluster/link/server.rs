@@ -3,8 +3,8 @@
 //! Requests run in order, except that later ones overtake a publish that waits for capacity. The
 //! other end sends only those acks meanwhile that do not depend on the publish.
 
-use super::dispatch;
 use super::outlet::{KEPT_BYTES, report_queue_use};
+use super::registry;
 use super::requests::Requests;
 use crate::delivery::link::frame::{Fields, barrier, event, put, put_field, request};
 use crate::delivery::link::{Ending, Stake, encode};
@@ -236,10 +236,10 @@ impl Server {
         let (id, name) = (fields.u64()?, fields.text()?);
         // The call may wait, and must not hold back earlier replies meanwhile.
         self.session.outbox().flush_news();
-        let reply = match dispatch::handler(name) {
-            Some(handler) => tokio::select! {
+        let reply = match registry::serve(&mut self.session, name, fields.0) {
+            Some(served) => tokio::select! {
                 biased;
-                reply = handler(&mut self.session, fields.0) => Some(reply),
+                reply = served => Some(reply),
                 () = self.requests.abandoned(id) => None,
             },
             None => Some(None),

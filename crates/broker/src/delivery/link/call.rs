@@ -1,15 +1,17 @@
-//! Remote methods. Their arguments and results are `MessagePack` with field names, so a later
-//! release can add fields.
+//! Sends calls to other shards. Arguments and replies are `MessagePack`. The structs in them have
+//! field names, so a later release can add fields.
 
 use super::Link;
+use super::arguments;
 use super::hello::Hello;
-use crate::sharding::partition::{Boxed, Partition};
+use crate::error::Refused;
+use crate::sharding::partition::Partition;
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::sync::Arc;
 use tokio::time::{Duration, Instant};
@@ -23,18 +25,43 @@ const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(10);
 /// The pause between two attempts.
 const REPEAT_PAUSE: Duration = Duration::from_millis(20);
 
-/// The reply of a method that is safe to repeat. A leader can still reply as its term ends.
-pub(crate) trait RepeatableReply: DeserializeOwned {
-    fn is_leader_change(&self) -> bool {
-        false
+/// The result of a call.
+pub(crate) trait Reply: Serialize + DeserializeOwned + Send + 'static {
+    /// Returns the error, if the whole call has failed.
+    fn error(&self) -> Option<Refusal> {
+        None
+    }
+
+    /// Returns the reply of a call that has failed, if the call can fail as a whole.
+    fn of_error(_: Refusal) -> Option<Self> {
+        None
     }
 }
 
-impl<T: DeserializeOwned> RepeatableReply for Option<T> {}
+impl Reply for () {}
+impl Reply for bool {}
+impl Reply for ShardSet {}
+impl Reply for BTreeSet<String> {}
+impl<T: Serialize + DeserializeOwned + Send + 'static> Reply for Option<T> {}
+impl<T: Serialize + DeserializeOwned + Send + 'static> Reply for Vec<T> {}
 
-impl<T: DeserializeOwned> RepeatableReply for Result<T, Refusal> {
-    fn is_leader_change(&self) -> bool {
-        matches!(self, Err(Refusal::LeaderChanged))
+impl<T: Serialize + DeserializeOwned + Send + 'static> Reply for Result<T, Refusal> {
+    fn error(&self) -> Option<Refusal> {
+        self.as_ref().err().copied()
+    }
+
+    fn of_error(refusal: Refusal) -> Option<Self> {
+        Some(Err(refusal))
+    }
+}
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> Reply for Result<T, Refused> {
+    fn error(&self) -> Option<Refusal> {
+        self.as_ref().err().map(|it| it.refusal)
+    }
+
+    fn of_error(refusal: Refusal) -> Option<Self> {
+        Some(Err(refusal.into()))
     }
 }
 
@@ -69,9 +96,9 @@ pub(crate) struct Request<R> {
 }
 
 impl<R> Request<R> {
-    /// `arguments` is a tuple with the method's arguments, even if there is only one.
+    /// `arguments` is a struct with one field for each argument.
     pub(crate) fn new(name: &'static str, arguments: &impl Serialize) -> Self {
-        Self { name, arguments: encode(arguments).map(Into::into), reply: PhantomData }
+        Self { name, arguments: arguments::encode(arguments).map(Into::into), reply: PhantomData }
     }
 
     /// Appends the contents of a `CALL` frame. The ID 0 asks for no reply.
@@ -123,7 +150,7 @@ impl Partition {
     }
 
     /// Like [`Self::call`], for a method that is safe to repeat. It continues at the next leader.
-    pub(crate) async fn call_repeatable<R: RepeatableReply>(
+    pub(crate) async fn call_repeatable<R: Reply>(
         &self,
         shard: u16,
         namespace: &str,
@@ -133,7 +160,8 @@ impl Partition {
         loop {
             match self.call(shard, namespace, request.clone()).await {
                 Err(Refusal::LeaderChanged) => {}
-                Ok(reply) if reply.is_leader_change() => {}
+                // A leader can still reply as its term ends.
+                Ok(reply) if reply.error() == Some(Refusal::LeaderChanged) => {}
                 reply => return reply,
             }
             if !repeats.try_again().await {
@@ -169,115 +197,6 @@ impl Partition {
         join_all(asked).await
     }
 }
-
-/// Defines remote methods. For each `async fn name(session, arguments) -> Reply`, it generates:
-///
-/// - `Session::name(&mut self, shard, arguments)`, which runs the body on that shard. Its future
-///   returns `Result<Reply, Refusal>`, whose error means that the link has failed.
-/// - `request::name(arguments)`, for `Session::gather` and links without a session.
-///
-/// In place of a body, `= method;` or `= method.await;` passes the arguments to that method of
-/// the session.
-///
-/// `Session` must be in scope. It also generates `serve`, which `cluster/link/dispatch.rs` must
-/// list. Each method needs a fixture in `tests/links`.
-macro_rules! calls {
-    (@body $session:ident $arguments:tt $body:block) => { $body };
-    (@body $session:ident $arguments:tt $method:ident $($wait:tt)?) => {
-        $session.$method $arguments $(.$wait)?
-    };
-    ($(
-        $(#[$meta:meta])*
-        $vis:vis async fn $name:ident($session:ident $(, $argument:ident: $type:ty)* $(,)?)
-            -> $reply:ty $($body:block)? $(= $method:ident $(.$wait:tt)?;)?
-    )*) => {
-        #[allow(dead_code, reason = "a method may be called only through its request")]
-        #[allow(clippy::pedantic, clippy::too_many_arguments, clippy::type_complexity)]
-        impl Session {
-            $(
-                $(#[$meta])*
-                $vis fn $name(
-                    &mut self,
-                    shard: u16,
-                    $($argument: $type),*
-                ) -> $crate::delivery::link::Reply<'_, $reply> {
-                    self.call(shard, request::$name($($argument),*), serve)
-                }
-            )*
-        }
-
-        /// The requests for the remote methods of this file.
-        #[allow(clippy::pedantic, clippy::too_many_arguments, clippy::type_complexity)]
-        pub(crate) mod request {
-            #[allow(unused_imports, reason = "the arguments may have only primitive types")]
-            use super::*;
-            $(
-                pub(crate) fn $name(
-                    $($argument: $type),*
-                ) -> $crate::delivery::link::Request<$reply> {
-                    $crate::delivery::link::Request::new(stringify!($name), &($($argument,)*))
-                }
-            )*
-        }
-
-        #[cfg(test)]
-        #[allow(clippy::pedantic, clippy::type_complexity)]
-        pub(crate) mod serve {
-            #[allow(unused_imports, reason = "the arguments may have only primitive types")]
-            use super::*;
-            use $crate::delivery::link::signature::Signature;
-
-            pub(crate) fn signatures() -> Vec<Signature> {
-                vec![$(Signature::call::<($($type,)*), $reply>(
-                    stringify!($name),
-                    &[$(stringify!($argument)),*],
-                )),*]
-            }
-        }
-
-        /// Returns the handler of a remote method of this file.
-        #[allow(clippy::pedantic, clippy::too_many_arguments, clippy::type_complexity)]
-        pub(crate) fn serve(
-            name: &str,
-        ) -> Option<$crate::delivery::link::Handler<Session>> {
-            $(
-                if name == stringify!($name) {
-                    #[allow(clippy::needless_pass_by_ref_mut, clippy::unused_unit)]
-                    async fn body_of_call(
-                        $session: &mut Session,
-                        $($argument: $type),*
-                    ) -> $reply {
-                        $crate::delivery::link::calls!(
-                            @body $session ($($argument),*) $($body)? $($method $($wait)?)?
-                        )
-                    }
-
-                    fn handler_of_call<'a>(
-                        session: &'a mut Session,
-                        bytes: &'a [u8],
-                    ) -> $crate::sharding::partition::Boxed<'a, Option<Vec<u8>>> {
-                        Box::pin(async move {
-                            let ($($argument,)*): ($($type,)*) =
-                                $crate::delivery::link::decode(bytes)?;
-                            let reply = body_of_call(session, $($argument),*).await;
-                            $crate::delivery::link::encode(&reply)
-                        })
-                    }
-                    return Some(handler_of_call);
-                }
-            )*
-            None
-        }
-    };
-}
-
-pub(crate) use calls;
-
-/// The result of a remote method. The error means that the link has failed.
-pub(crate) type Reply<'a, R> = Boxed<'a, Result<R, Refusal>>;
-
-/// Decodes the arguments of a remote method, runs it on a session, and encodes the result.
-pub(crate) type Handler<S> = for<'a> fn(&'a mut S, &'a [u8]) -> Boxed<'a, Option<Vec<u8>>>;
 
 #[cfg(test)]
 mod tests {

@@ -10,20 +10,19 @@
 //! - `events.rs` passes deliveries and notifications on to the client's outbox.
 //! - `stream.rs` carries the links of a node's home, and `journal.rs` has the state of each.
 
+pub(crate) mod arguments;
 mod call;
 mod events;
 pub(crate) mod frame;
 mod hello;
 pub(crate) mod journal;
 #[cfg(test)]
-mod sample;
+pub(crate) mod sample;
 #[cfg(test)]
 pub(crate) mod signature;
 pub(crate) mod stream;
 
-pub(crate) use call::{
-    Handler, RepeatableReply, Repeats, Reply, Request, calls, decode, decode_reply, encode,
-};
+pub(crate) use call::{Repeats, Reply, Request, decode, decode_reply, encode};
 pub(crate) use hello::{Hello, Permissions};
 
 use crate::clock::Clocks;

@@ -16,7 +16,7 @@ const TEXT: &str = "retain";
 /// A rare variant of a nested enum needs many rounds until it has its turn.
 const ROUNDS: usize = 256;
 
-pub(super) fn samples<T: Deserialize<'static>>() -> Result<Vec<T>> {
+pub(crate) fn samples<T: Deserialize<'static>>() -> Result<Vec<T>> {
     let mut all = Vec::new();
     for options_left in [usize::MAX, 1, 0] {
         let mut source = Source { options_left, is_new: true, ..Source::default() };

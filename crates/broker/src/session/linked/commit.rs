@@ -3,39 +3,84 @@
 
 use super::batch::{Received, put_messages, put_outcomes, read_outcome};
 use super::settle::{Sent, ended_by};
-use crate::delivery::link::calls;
+use crate::delivery::link::Reply;
 use crate::delivery::link::frame::Fields;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::session::links::{Outcome, Way};
 use crate::session::publish::{Outgoing, Published};
 use crate::session::transaction::TransactionError;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Refusal, Selector, Verdict};
+use serde::{Deserialize, Serialize};
 use serde_bytes::{ByteBuf, Bytes};
 
 /// The encoded outcomes of a transaction, and the rejected operation if there is one.
 type CommitReply = (ByteBuf, Result<(), (usize, Refusal)>);
 
-calls! {
-    /// Commits a transaction, with the deliveries of `queue` or else those of the session.
-    async fn commit_at(
-        session,
-        messages: &Bytes,
-        queue: Option<&str>,
-        verdicts: Vec<Sent<'_>>,
-        ignores_orphans: bool,
-    ) -> CommitReply {
-        session.commit_received(messages, (queue, verdicts, ignores_orphans), false).await
+impl Reply for CommitReply {}
+
+/// Commits a transaction, with the deliveries of `queue` or else those of the session.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Commit<'a> {
+    #[serde(borrow)]
+    messages: &'a Bytes,
+    #[serde(borrow)]
+    queue: Option<&'a str>,
+    #[serde(borrow)]
+    verdicts: Vec<Sent<'a>>,
+    ignores_orphans: bool,
+}
+
+impl Call for Commit<'_> {
+    const NAME: &'static str = "commit_at";
+    type Reply = CommitReply;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
     }
 
-    /// Like `commit_at`, but changes nothing.
-    async fn check_commit_at(
-        session,
-        messages: &Bytes,
-        verdicts: Vec<Sent<'_>>,
-        ignores_orphans: bool,
-    ) -> CommitReply {
-        session.commit_received(messages, (None, verdicts, ignores_orphans), true).await
+    fn repeat(&self) -> Repeat {
+        Repeat::FromStoredOutcome
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session
+            .commit_received(
+                self.messages,
+                (self.queue, self.verdicts, self.ignores_orphans),
+                false,
+            )
+            .await
+    }
+}
+
+/// Like [`Commit`], but changes nothing.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CheckCommit<'a> {
+    #[serde(borrow)]
+    messages: &'a Bytes,
+    #[serde(borrow)]
+    verdicts: Vec<Sent<'a>>,
+    ignores_orphans: bool,
+}
+
+impl Call for CheckCommit<'_> {
+    const NAME: &'static str = "check_commit_at";
+    type Reply = CommitReply;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session
+            .commit_received(self.messages, (None, self.verdicts, self.ignores_orphans), true)
+            .await
     }
 }
 
@@ -126,9 +171,15 @@ impl Session {
         let ended = ended_by(&verdicts);
         let ignores_orphans = self.links.as_ref().is_some_and(|links| links.ignores_orphans);
         let reply = if is_dry_run {
-            self.check_commit_at(shard, Bytes::new(&messages), verdicts, ignores_orphans)
+            self.call_on(
+                shard,
+                CheckCommit { messages: Bytes::new(&messages), verdicts, ignores_orphans },
+            )
         } else {
-            self.commit_at(shard, Bytes::new(&messages), queue, verdicts, ignores_orphans)
+            self.call_on(
+                shard,
+                Commit { messages: Bytes::new(&messages), queue, verdicts, ignores_orphans },
+            )
         };
         let (outcomes, done) = reply.await.map_err(|refusal| match refusal {
             // The leader runs the previous release.

@@ -1,12 +1,12 @@
 //! Subscriptions and claims on other shards.
 
 use crate::delivery::body::Bodies;
-use crate::delivery::link::calls;
 use crate::delivery::link::frame::{event, put};
 use crate::delivery::outlet::{LiveFormat, LiveMessage, Tag};
 use crate::limits::SHARD;
 use crate::message::envelope;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::session::claim::Claimed;
 use crate::session::links::{Change, Source};
 use crate::session::resumable::Description;
@@ -28,32 +28,103 @@ const LINK_FORMAT: u8 = u8::MAX;
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Taken(Delivery, ByteBuf);
 
-calls! {
-    /// Applies the settings of the home's session.
-    async fn configure_at(session, credit: (Option<u32>, Option<u64>), counts_every_return: bool)
-        -> () = configure;
+/// Applies the settings of the home's session.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Configure {
+    pub(crate) credit: (Option<u32>, Option<u64>),
+    pub(crate) counts_every_return: bool,
+}
 
-    /// Applies [`Session::deliver_as_stream`].
-    async fn deliver_as_stream_at(session) -> () {
+impl Call for Configure {
+    const NAME: &'static str = "configure_at";
+    type Reply = ();
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) {
+        session.configure(self.credit, self.counts_every_return);
+    }
+}
+
+/// Applies [`Session::deliver_as_stream`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DeliverAsStream;
+
+impl Call for DeliverAsStream {
+    const NAME: &'static str = "deliver_as_stream_at";
+    type Reply = ();
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) {
         session.deliver_as_stream();
         session.describe_again(None, |it| !replace(&mut it.is_stream, true));
     }
+}
 
-    /// Applies [`Session::mark_worker`].
-    async fn mark_worker_at(session, tag: Tag) -> () {
+/// Applies [`Session::mark_worker`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct MarkWorker {
+    tag: Tag,
+}
+
+impl Call for MarkWorker {
+    const NAME: &'static str = "mark_worker_at";
+    type Reply = ();
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) {
+        let Self { tag } = self;
         session.mark_worker(tag);
         session.describe_again(Some(tag), |it| !replace(&mut it.is_worker, true));
     }
+}
 
-    /// Prepares a subscription. `names` are its source, its key and its durable name, and `tag` has
-    /// the name that the client gave it. The key of a queue is the pattern of its group, if any.
-    async fn subscribe_at(
-        session,
-        source: Source,
-        names: (&str, &Bytes, &str),
-        tag: (Tag, Option<&Bytes>),
-        options: SubscribeOptions,
-    ) -> Result<(), Refusal> {
+/// Prepares a subscription. `names` are its source, its key and its durable name, and `tag` has
+/// the name that the client gave it. The key of a queue is the pattern of its group, if any.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Subscribe<'a> {
+    source: Source,
+    #[serde(borrow)]
+    names: (&'a str, &'a Bytes, &'a str),
+    #[serde(borrow)]
+    tag: (Tag, Option<&'a Bytes>),
+    options: SubscribeOptions,
+}
+
+impl Call for Subscribe<'_> {
+    const NAME: &'static str = "subscribe_at";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.names.0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { source, names, tag, options } = self;
         let description = Description {
             source,
             names: (names.0.to_owned(), names.1.to_owned(), names.2.to_owned()),
@@ -63,21 +134,77 @@ calls! {
         };
         session.subscribe_described(tag.0, description).await
     }
+}
 
-    /// Sets the arguments that lists show for a subscription.
-    async fn set_arguments_at(session, tag: Tag, json: &str) -> () {
+/// Sets the arguments that lists show for a subscription.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SetArguments<'a> {
+    tag: Tag,
+    json: &'a str,
+}
+
+impl Call for SetArguments<'_> {
+    const NAME: &'static str = "set_arguments_at";
+    type Reply = ();
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) {
+        let Self { tag, json } = self;
         session.outbox.linked.get().inspect(|it| it.names.set_arguments(tag, Some(json.into())));
         session.describe_again(Some(tag), |it| it.arguments.replace(json.into()).is_none());
     }
+}
 
-    /// Starts the deliveries of new subscriptions.
-    async fn begin_deliveries_at(session) -> () {
+/// Starts the deliveries of new subscriptions.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct BeginDeliveries;
+
+impl Call for BeginDeliveries {
+    const NAME: &'static str = "begin_deliveries_at";
+    type Reply = ();
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) {
         session.begin_deliveries();
         session.describe_again(None, |it| !replace(&mut it.is_delivering, true));
     }
+}
 
-    /// Changes a subscription.
-    async fn change_subscription_at(session, tag: Tag, change: Change) -> Result<(), Refusal> {
+/// Changes a subscription.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ChangeSubscription {
+    tag: Tag,
+    change: Change,
+}
+
+impl Call for ChangeSubscription {
+    const NAME: &'static str = "change_subscription_at";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { tag, change } = self;
         if matches!(change, Change::Unsubscribe | Change::Forget) {
             session.outbox.name_subscription(tag, None);
             session.resumable.as_mut().map(|it| it.subscriptions.remove(&tag));
@@ -111,14 +238,30 @@ calls! {
         });
         Ok(())
     }
+}
 
-    /// Claims one message.
-    pub(crate) async fn claim_at(
-        session,
-        queue: &str,
-        settling: Settling,
-        visibility_ms: Option<u64>,
-    ) -> Result<Taken, Refusal> {
+/// Claims one message.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Claim<'a> {
+    pub(crate) queue: &'a str,
+    pub(crate) settling: Settling,
+    pub(crate) visibility_ms: Option<u64>,
+}
+
+impl Call for Claim<'_> {
+    const NAME: &'static str = "claim_at";
+    type Reply = Result<Taken, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, settling, visibility_ms } = self;
         if session.resumable.is_none() {
             return session.claim(queue, settling, visibility_ms).await.map(|it| Taken::of(&it));
         }
@@ -129,15 +272,35 @@ calls! {
         }
         Ok(taken)
     }
+}
 
-    /// Receives a batch of messages.
-    async fn receive_at(
-        session,
-        queue: &str,
-        max: u32,
-        times: (Duration, Option<Duration>),
-    ) -> Result<Vec<Taken>, Refusal> {
-        Ok(session.receive(queue, max, times.0, times.1).await?.iter().map(Taken::of).collect())
+/// Receives a batch of messages.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Receive<'a> {
+    queue: &'a str,
+    max: u32,
+    times: (Duration, Option<Duration>),
+}
+
+impl Call for Receive<'_> {
+    const NAME: &'static str = "receive_at";
+    type Reply = Result<Vec<Taken>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        Ok(session
+            .receive(self.queue, self.max, self.times.0, self.times.1)
+            .await?
+            .iter()
+            .map(Taken::of)
+            .collect())
     }
 }
 
@@ -269,11 +432,12 @@ impl Session {
         let names = (name, Bytes::new(key), durable);
         let label = self.outbox.client.names.name_of(tag);
         let named = (tag, label.as_deref().map(Bytes::new));
-        let subscribed = self.subscribe_at(shard, source, names, named, options).await.flatten();
+        let subscribed =
+            self.call(Subscribe { source, names, tag: named, options }).await.flatten();
         if subscribed.is_ok() {
             if let Some(json) = self.outbox.client.names.arguments_of(tag) {
                 self.link(shard)
-                    .inspect(|link| link.notify(&request::set_arguments_at(tag, &json)));
+                    .inspect(|link| link.notify(&SetArguments { tag, json: &json }.request()));
             }
             self.held.insert(tag, Held::Linked { shard, is_live });
             if let Some(links) = &mut self.links {
@@ -289,14 +453,14 @@ impl Session {
     pub(crate) fn begin_linked_deliveries(&mut self) {
         let begun = self.links.as_mut().map(|links| std::mem::take(&mut links.begun));
         for shard in begun.unwrap_or(ShardSet::NONE).iter() {
-            self.link(shard).inspect(|link| link.notify(&request::begin_deliveries_at()));
+            self.link(shard).inspect(|link| link.notify(&BeginDeliveries.request()));
         }
     }
 
     /// Changes a subscription on another shard, without waiting.
     pub(crate) fn change_linked(&mut self, shard: u16, tag: Tag, change: Change) {
         let Some(link) = self.link(shard) else { return };
-        link.notify(&request::change_subscription_at(tag, change));
+        link.notify(&ChangeSubscription { tag, change }.request());
         if matches!(change, Change::Unsubscribe | Change::Forget) {
             link.set_format(tag, None);
         }
@@ -310,7 +474,7 @@ impl Session {
     /// Applies [`Self::mark_worker`] to a subscription on another shard.
     pub(crate) fn mark_linked_worker(&mut self, shard: u16, tag: Tag) {
         if let Some(link) = self.link(shard) {
-            link.notify(&request::mark_worker_at(tag));
+            link.notify(&MarkWorker { tag }.request());
         }
     }
 
@@ -318,7 +482,7 @@ impl Session {
     pub async fn become_exclusive(&mut self, tag: Tag) -> Result<(), Refusal> {
         match self.held.get(&tag) {
             Some(&Held::Linked { shard, .. }) => {
-                self.change_subscription_at(shard, tag, Change::Exclusive).await?
+                self.call_on(shard, ChangeSubscription { tag, change: Change::Exclusive }).await?
             }
             _ => self.consume_alone(tag),
         }
@@ -330,7 +494,7 @@ impl Session {
         self.shard.lock().engine.deliver_as_stream(self.id);
         for link in self.links.iter().flat_map(|it| it.open.values()).filter(|it| !it.is_dormant())
         {
-            link.notify(&request::deliver_as_stream_at());
+            link.notify(&DeliverAsStream.request());
         }
     }
 
@@ -345,7 +509,7 @@ impl Session {
         let outbox = Arc::clone(&self.outbox);
         let taken = tokio::select! {
             biased;
-            taken = self.receive_at(shard, queue, max, times) => taken??,
+            taken = self.call(Receive { queue, max, times }) => taken??,
             () = outbox.closed() => return outbox.refusal().map_or(Ok(Vec::new()), Err),
         };
         Ok(taken.into_iter().map(Taken::into_claimed).collect())

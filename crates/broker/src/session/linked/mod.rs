@@ -18,9 +18,12 @@ pub(crate) mod settle;
 mod spread;
 
 use super::Session;
+use super::call::{Call, Place};
 use super::links::{Connection, Links, Spread};
-use crate::delivery::link::{Ending, Handler, Hello, Link, Request, decode, decode_reply};
+use crate::delivery::link::{Ending, Hello, Link, Reply, Request, decode_reply};
 use crate::delivery::outbox::Outbox;
+use crate::session::linked::consume::BeginDeliveries;
+use crate::session::linked::consume::Configure;
 use crate::sharding::partition::{Boxed, Partition};
 use courant_engine::Refusal;
 use courant_engine::internal::{DELAYED, RECEIPTS};
@@ -49,7 +52,10 @@ impl Links {
             });
             let link = Arc::new(open(anchor, outbox));
             if *credit != (None, None) || *counts_every_return {
-                link.configure(&consume::request::configure_at(*credit, *counts_every_return));
+                link.configure(
+                    &Configure { credit: *credit, counts_every_return: *counts_every_return }
+                        .request(),
+                );
             }
             link
         })
@@ -57,7 +63,9 @@ impl Links {
 
     /// Passes changed settings on to the open links.
     pub(super) fn configure(&self) {
-        let request = consume::request::configure_at(self.credit, self.counts_every_return);
+        let request =
+            Configure { credit: self.credit, counts_every_return: self.counts_every_return }
+                .request();
         self.open.values().for_each(|link| link.configure(&request));
     }
 }
@@ -151,7 +159,7 @@ impl Session {
         let link = self.link_of_home();
         async move {
             let Some(link) = link else { return Err(Refusal::Closing) };
-            link.call(consume::request::begin_deliveries_at()).await?;
+            link.call(BeginDeliveries.request()).await?;
             link.end_handshake()
         }
     }
@@ -216,21 +224,59 @@ impl Session {
         self.link(0).map(|link| link.settle(request, Vec::new(), false));
     }
 
-    /// Runs a remote method on a shard. `serve` finds its handler if that is this shard.
-    pub(crate) fn call<R: DeserializeOwned + 'static>(
+    /// Runs a call in its place. The error means that the link to that shard has failed.
+    pub(crate) fn call<'a, C: Call + 'a>(
+        &'a mut self,
+        call: C,
+    ) -> Boxed<'a, Result<C::Reply, Refusal>> {
+        self.call_on(self.shard_for(call.place()), call)
+    }
+
+    /// Like [`Self::call`], on a shard that the caller has chosen.
+    pub(crate) fn call_on<'a, C: Call + 'a>(
+        &'a mut self,
+        shard: u16,
+        call: C,
+    ) -> Boxed<'a, Result<C::Reply, Refusal>> {
+        if shard == self.here() {
+            return Box::pin(async move { Ok(call.run(self).await) });
+        }
+        self.send_call(shard, call.request())
+    }
+
+    /// Like [`Self::call`], for a call that can create a name. While shards are being added, it
+    /// waits until that name has an owner.
+    pub(crate) fn call_retrying<'a, C: Call + Clone + 'a>(
+        &'a mut self,
+        call: C,
+    ) -> Boxed<'a, Result<C::Reply, Refusal>> {
+        Box::pin(async move {
+            let mut retries = 0;
+            loop {
+                let reply = self.call(call.clone()).await?;
+                let Some(refusal) = reply.error() else { return Ok(reply) };
+                if !self.retries_after(refusal, &mut retries).await {
+                    return Ok(reply);
+                }
+            }
+        })
+    }
+
+    fn shard_for(&self, place: Place<'_>) -> u16 {
+        match place {
+            Place::OwnerOf(name) => self.owner(name),
+            Place::Shard(shard) => shard,
+            Place::Connection => self.local_shard(),
+            Place::Each => self.here(),
+        }
+    }
+
+    /// Sends a call over the session's link to another shard.
+    fn send_call<R: Reply>(
         &mut self,
         shard: u16,
         request: Request<R>,
-        serve: fn(&str) -> Option<Handler<Self>>,
-    ) -> Boxed<'_, Result<R, Refusal>> {
-        if shard == self.here() {
-            return Box::pin(async move {
-                let found = serve(request.name).zip(request.arguments);
-                let (handler, arguments) = found.ok_or(Refusal::NotSupported)?;
-                let reply = handler(self, &arguments).await;
-                reply.and_then(|reply| decode(&reply)).ok_or(Refusal::NotSupported)
-            });
-        }
+    ) -> Boxed<'static, Result<R, Refusal>> {
         if let Some(links) = &mut self.links {
             links.unsynced = links.unsynced.with(shard);
         }

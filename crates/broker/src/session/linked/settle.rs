@@ -1,11 +1,13 @@
 //! Acks, nacks and rejects on other shards. A message's sequence number names its shard.
 
 use crate::delivery::link::frame::Fields;
-use crate::delivery::link::{calls, decode_reply, put_handles};
+use crate::delivery::link::{decode_reply, put_handles};
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use courant_engine::partition::{ShardSet, shard_of_seq};
-use courant_engine::{Handle, Lease, MessageId, Refusal, Selector, Verdict};
+use courant_engine::{Handle, Lease, Refusal, Selector, Verdict};
 use courant_storage::Ticket;
+use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 
 /// The most nacks that can wait to be sent with the retry delay of their queue.
@@ -14,9 +16,27 @@ const FALLBACKS_MAX: usize = 100_000;
 /// A verdict, its reason, and whether it prefers the retry delay of its queue.
 pub(crate) type Sent<'a> = (Selector, Verdict, &'a str, bool);
 
-calls! {
-    /// Applies verdicts in order.
-    async fn settle_at(session, verdicts: Vec<Sent<'_>>) -> Vec<Result<u32, Refusal>> {
+/// Applies verdicts in order.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Settle<'a> {
+    #[serde(borrow)]
+    verdicts: Vec<Sent<'a>>,
+}
+
+impl Call for Settle<'_> {
+    const NAME: &'static str = "settle_at";
+    type Reply = Vec<Result<u32, Refusal>>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::MissingIsDone
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { verdicts } = self;
         let mut results = Vec::new();
         let verdicts = session.with_retry_delays(verdicts);
         session.settle_with_reason(&verdicts, &mut results);
@@ -27,40 +47,35 @@ calls! {
         }
         results
     }
+}
 
-    /// Like `settle_at`, for the contents of an `ACKS` frame. It omits the last results if they are
-    /// successful.
-    async fn acknowledge_at(session, handles: &Bytes) -> Vec<Result<u32, Refusal>> {
+/// Like [`Settle`], for the contents of an `ACKS` frame. It omits the last results if they are
+/// successful.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Acknowledge<'a> {
+    #[serde(borrow)]
+    handles: &'a Bytes,
+}
+
+impl Call for Acknowledge<'_> {
+    const NAME: &'static str = "acknowledge_at";
+    type Reply = Vec<Result<u32, Refusal>>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::MissingIsDone
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { handles } = self;
         let mut results = session.acknowledge_all(Fields(handles));
         results.iter_mut().for_each(|result| *result = session.unless_repeated(*result));
         while results.pop_if(|it| *it == Ok(1)).is_some() {}
         results
     }
-
-    /// Applies a verdict to messages of a queue by their IDs.
-    pub(crate) async fn settle_in_at(
-        session,
-        queue: &str,
-        messages: Vec<(MessageId, Option<Lease>)>,
-        verdict: (Verdict, &str),
-    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        let current = |(id, lease): (_, Option<_>)| (id, lease.map(|it| session.current_lease(it)));
-        let messages: Vec<_> = messages.into_iter().map(current).collect();
-        session.settle_in_with_reason(queue, &messages, verdict).await
-    }
-
-    /// Tells which messages are still in a queue.
-    pub(crate) async fn are_queued_at(
-        session,
-        queue: &str,
-        messages: Vec<MessageId>,
-    ) -> Result<Vec<bool>, Refusal> {
-        session.are_queued(queue, &messages).await
-    }
-
-    /// Acknowledges the messages of a queue up to `last`.
-    pub(crate) async fn acknowledge_up_to_at(session, queue: &str, last: MessageId)
-        -> Result<(), Refusal> = acknowledge_up_to.await;
 }
 
 fn seq_of(selector: Selector) -> u64 {
@@ -194,7 +209,7 @@ impl Session {
             } else {
                 let sent: Vec<_> = part.map(|it| self.to_send(*it)).collect();
                 let ended = ended_by(&sent);
-                link.settle(&request::settle_at(sent), ended, false);
+                link.settle(&Settle { verdicts: sent }.request(), ended, false);
             }
         }
     }
@@ -224,16 +239,18 @@ impl Session {
         for shard in others.iter() {
             let part = verdicts.iter().filter(|it| self.delivered_by(it.0) == Some(shard));
             // The leader of a shard's link may run an earlier release, which has only `settle_at`.
-            let (ended, request) = if let Some(handles) =
-                as_acks(part.clone()).filter(|_| self.is_at_home())
-            {
-                let mut bytes = Vec::new();
-                put_handles(&mut bytes, handles.clone());
-                (handles.map(Selector::One).collect(), request::acknowledge_at(Bytes::new(&bytes)))
-            } else {
-                let sent: Vec<_> = part.map(|it| self.to_send(*it)).collect();
-                (ended_by(&sent), request::settle_at(sent))
-            };
+            let (ended, request) =
+                if let Some(handles) = as_acks(part.clone()).filter(|_| self.is_at_home()) {
+                    let mut bytes = Vec::new();
+                    put_handles(&mut bytes, handles.clone());
+                    (
+                        handles.map(Selector::One).collect(),
+                        Acknowledge { handles: Bytes::new(&bytes) }.request(),
+                    )
+                } else {
+                    let sent: Vec<_> = part.map(|it| self.to_send(*it)).collect();
+                    (ended_by(&sent), Settle { verdicts: sent }.request())
+                };
             let link = self.links.as_ref().and_then(|links| links.open.get(&shard));
             replies
                 .extend(link.and_then(|link| Some((shard, link.settle(&request, ended, true)?))));

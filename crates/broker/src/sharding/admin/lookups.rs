@@ -2,10 +2,11 @@
 
 use crate::admin::definition::Binding;
 use crate::admin::explain::Finding;
+use crate::admin::route_preview::ListRouteListeners;
 use crate::admin::route_preview::{Trace, deciding_name};
-use crate::delivery::link::calls;
 use crate::message::destination::{Destination, Target};
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::session::publish::Outgoing;
 use courant_engine::exchange::has_wildcard;
 use courant_engine::partition::ShardSet;
@@ -13,6 +14,7 @@ use courant_engine::{
     BindTo, ExchangeKind, ExchangeOptions, Header, ListedExchange, MessageId, Operation, Policy,
     Properties, QueueOptions, QueuePolicies, Refusal,
 };
+use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 use std::sync::Arc;
 
@@ -44,26 +46,24 @@ impl Session {
         exchange: &str,
         to: BindTo<'_>,
     ) -> Result<Option<ExchangeKind>, Refusal> {
-        // Only the destination's shard knows whether a queue is the session's own.
-        let (BindTo::Queue(name) | BindTo::Exchange(name)) = to;
-        let shard = self.owner(name);
-        self.look_up_source_kind(shard, exchange, to).await?
+        self.call(FindSourceKind { exchange, to }).await?
     }
 
     /// Returns true if a name that the session may configure is an exchange, but not a topic.
     pub(crate) async fn is_other_than_topic(&mut self, name: &str) -> Result<bool, Refusal> {
         let topic = ExchangeOptions::of(ExchangeKind::Fanout);
-        let option = self.look_up_exchange_difference(self.owner(name), name, topic).await?;
+        let option = self.call(CompareExchange { name, options: topic }).await?;
         Ok(matches!(option.as_deref(), Some("kind" | "internal")))
     }
 
     /// Like [`Self::exchange`], and also counts the bindings on the exchange's listeners.
     async fn exchange_everywhere(&mut self, name: &str) -> Result<ListedExchange, Refusal> {
         let owner = self.owner(name);
-        let mut exchange = self.look_up_exchange(owner, name).await??;
-        let listeners = self.route_listeners_at(owner, Destination::Exchange(name, b"")).await?;
+        let mut exchange = self.call_on(owner, ShowExchange { name }).await??;
+        let listeners =
+            self.call(ListRouteListeners { to: Destination::Exchange(name, b"") }).await?;
         for shard in listeners.without(owner).iter() {
-            match self.look_up_exchange(shard, name).await? {
+            match self.call_on(shard, ShowExchange { name }).await? {
                 Ok(copy) => exchange.bindings += copy.bindings,
                 Err(Refusal::NoSuchExchange) => {}
                 Err(refusal) => return Err(refusal),
@@ -76,18 +76,12 @@ impl Session {
 impl Routed<'_> {
     /// See [`Session::has_exchange`].
     pub async fn has_exchange(self, name: &str) -> bool {
-        match self.0.other_shard(name) {
-            None => self.0.has_exchange(name),
-            Some(shard) => self.0.look_up_has_exchange(shard, name).await.unwrap_or(false),
-        }
+        self.0.call(HasExchange { name }).await.unwrap_or(false)
     }
 
     /// See [`Session::is_missing`].
     pub async fn is_missing(self, what: Destination<'_>, operation: Operation) -> bool {
-        match self.0.other_shard(deciding_name(what)) {
-            None => self.0.is_missing(what, operation),
-            Some(shard) => self.0.look_up_is_missing(shard, what, operation).await.unwrap_or(false),
-        }
+        self.0.call(IsMissing { what, operation }).await.unwrap_or(false)
     }
 
     /// See [`Session::exchange`]. The result counts the bindings on all shards.
@@ -112,11 +106,8 @@ impl Routed<'_> {
         name: &str,
         policies: &QueuePolicies,
     ) -> Option<&'static str> {
-        let Some(shard) = self.0.other_shard(name) else {
-            return self.0.difference(name, policies);
-        };
         let setting =
-            self.0.look_up_queue_difference(shard, name, policies.clone()).await.ok()??;
+            self.0.call(CompareQueue { name, policies: policies.clone() }).await.ok()??;
         Policy::find(&setting).map(|setting| setting.name)
     }
 
@@ -126,10 +117,7 @@ impl Routed<'_> {
         name: &str,
         options: ExchangeOptions<'_>,
     ) -> Option<&'static str> {
-        let Some(shard) = self.0.other_shard(name) else {
-            return self.0.exchange_difference(name, options);
-        };
-        let option = self.0.look_up_exchange_difference(shard, name, options).await.ok()??;
+        let option = self.0.call(CompareExchange { name, options }).await.ok()??;
         EXCHANGE_OPTIONS.into_iter().find(|known| *known == option)
     }
 
@@ -155,10 +143,7 @@ impl Routed<'_> {
 
     /// See [`Session::allow_hearing`].
     pub async fn allow_hearing(self, exchange: &str, key: &[u8]) -> Result<(), Refusal> {
-        match self.0.other_shard(exchange) {
-            None => self.0.allow_hearing(exchange, key),
-            Some(shard) => self.0.look_up_hearing(shard, exchange, Bytes::new(key)).await?,
-        }
+        self.0.call(AllowHearing { exchange, key: Bytes::new(key) }).await?
     }
 
     /// See [`Session::may_publish`]. Every shard knows the permissions, so this asks no other.
@@ -169,13 +154,13 @@ impl Routed<'_> {
 
     /// See [`Session::used_up`]. This checks the quotas of the shard that owns `name`.
     pub async fn used_up(self, name: &str) -> Option<String> {
-        self.0.look_up_used_quota(self.0.owner(name)).await.ok()?
+        self.0.call_on(self.0.owner(name), FindUsedQuota).await.ok()?
     }
 
     /// See [`Session::namespace_metadata`]. A node's home asks the leader.
     #[doc(hidden)]
     pub async fn namespace_metadata(self) -> Option<String> {
-        self.0.look_up_namespace_metadata(self.0.local_shard()).await.ok()?
+        self.0.call(ReadNamespaceMetadata).await.ok()?
     }
 
     /// See [`Session::trace`]. The result has the part of the destination's shard first.
@@ -199,7 +184,7 @@ impl Routed<'_> {
         }
         let mut of_owner = None;
         for shard in self.0.shards_on_route(Destination::Topic(topic), ShardSet::NONE).await? {
-            match self.0.look_up_has_subscribers(shard, topic).await? {
+            match self.0.call_on(shard, HasSubscribers { topic }).await? {
                 Ok(true) => return Ok(true),
                 other => of_owner = of_owner.or(Some(other)),
             }
@@ -224,7 +209,7 @@ impl Routed<'_> {
         let to = self.0.known.get(message.to.0 as usize)?.publish();
         let (to, key) = (Target::from(to), Bytes::new(message.properties.dedup_key?));
         let (to, headers) = (to.publish(b""), message.properties.headers.to_vec());
-        self.0.look_up_original(shard, to, key, headers).await.ok()?
+        self.0.call_on(shard, FindOriginal { to, key, headers }).await.ok()?
     }
 }
 
@@ -233,51 +218,257 @@ fn has_subscribers(session: &mut Session, topic: &str) -> Result<bool, Refusal> 
     session.local_route(&Outgoing::empty(to)).map(|route| route.is_some())
 }
 
-calls! {
-    async fn look_up_has_subscribers(session, topic: &str) -> Result<bool, Refusal> {
-        has_subscribers(session, topic)
+#[derive(Serialize, Deserialize)]
+pub(crate) struct HasSubscribers<'a> {
+    topic: &'a str,
+}
+
+impl Call for HasSubscribers<'_> {
+    const NAME: &'static str = "look_up_has_subscribers";
+    type Reply = Result<bool, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
     }
 
-    async fn look_up_has_exchange(session, name: &str) -> bool = has_exchange;
-
-    async fn look_up_is_missing(session, what: Destination<'_>, operation: Operation) -> bool
-        = is_missing;
-
-    async fn look_up_exchange(session, name: &str) -> Result<ListedExchange, Refusal> = exchange;
-
-    async fn look_up_queue_difference(
-        session,
-        name: &str,
-        policies: QueuePolicies,
-    ) -> Option<String> {
-        session.difference(name, &policies).map(str::to_owned)
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
     }
 
-    async fn look_up_exchange_difference(
-        session,
-        name: &str,
-        options: ExchangeOptions<'_>,
-    ) -> Option<String> {
-        session.exchange_difference(name, options).map(str::to_owned)
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        has_subscribers(session, self.topic)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct HasExchange<'a> {
+    name: &'a str,
+}
+
+impl Call for HasExchange<'_> {
+    const NAME: &'static str = "look_up_has_exchange";
+    type Reply = bool;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.name)
     }
 
-    async fn look_up_source_kind(session, exchange: &str, to: BindTo<'_>)
-        -> Result<Option<ExchangeKind>, Refusal> = source_kind.await;
-
-    async fn look_up_hearing(session, exchange: &str, key: &Bytes) -> Result<(), Refusal> {
-        session.allow_hearing(exchange, &key[..])
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
     }
 
-    async fn look_up_namespace_metadata(session) -> Option<String> = namespace_metadata;
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.has_exchange(self.name)
+    }
+}
 
-    async fn look_up_used_quota(session) -> Option<String> = used_up;
+#[derive(Serialize, Deserialize)]
+pub(crate) struct IsMissing<'a> {
+    #[serde(borrow)]
+    what: Destination<'a>,
+    operation: Operation,
+}
 
-    async fn look_up_original(
-        session,
-        to: Destination<'_>,
-        key: &Bytes,
-        headers: Vec<Header<'_>>,
-    ) -> Option<(MessageId, u32)> {
+impl Call for IsMissing<'_> {
+    const NAME: &'static str = "look_up_is_missing";
+    type Reply = bool;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(deciding_name(self.what))
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.is_missing(self.what, self.operation)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ShowExchange<'a> {
+    name: &'a str,
+}
+
+impl Call for ShowExchange<'_> {
+    const NAME: &'static str = "look_up_exchange";
+    type Reply = Result<ListedExchange, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.exchange(self.name)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CompareQueue<'a> {
+    name: &'a str,
+    policies: QueuePolicies,
+}
+
+impl Call for CompareQueue<'_> {
+    const NAME: &'static str = "look_up_queue_difference";
+    type Reply = Option<String>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.name)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.difference(self.name, &self.policies).map(str::to_owned)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CompareExchange<'a> {
+    name: &'a str,
+    #[serde(borrow)]
+    options: ExchangeOptions<'a>,
+}
+
+impl Call for CompareExchange<'_> {
+    const NAME: &'static str = "look_up_exchange_difference";
+    type Reply = Option<String>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.name)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.exchange_difference(self.name, self.options).map(str::to_owned)
+    }
+}
+
+/// Returns the type of a binding's source. It runs on the destination's shard, because only that
+/// one knows whether a queue is the session's own.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FindSourceKind<'a> {
+    exchange: &'a str,
+    #[serde(borrow)]
+    to: BindTo<'a>,
+}
+
+impl Call for FindSourceKind<'_> {
+    const NAME: &'static str = "look_up_source_kind";
+    type Reply = Result<Option<ExchangeKind>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.to.name())
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.source_kind(self.exchange, self.to).await
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AllowHearing<'a> {
+    exchange: &'a str,
+    #[serde(borrow)]
+    key: &'a Bytes,
+}
+
+impl Call for AllowHearing<'_> {
+    const NAME: &'static str = "look_up_hearing";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.exchange)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.allow_hearing(self.exchange, &self.key[..])
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadNamespaceMetadata;
+
+impl Call for ReadNamespaceMetadata {
+    const NAME: &'static str = "look_up_namespace_metadata";
+    type Reply = Option<String>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Connection
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.namespace_metadata()
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FindUsedQuota;
+
+impl Call for FindUsedQuota {
+    const NAME: &'static str = "look_up_used_quota";
+    type Reply = Option<String>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.used_up()
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FindOriginal<'a> {
+    #[serde(borrow)]
+    to: Destination<'a>,
+    #[serde(borrow)]
+    key: &'a Bytes,
+    #[serde(borrow)]
+    headers: Vec<Header<'a>>,
+}
+
+impl Call for FindOriginal<'_> {
+    const NAME: &'static str = "look_up_original";
+    type Reply = Option<(MessageId, u32)>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { to, key, headers } = self;
         let dedup_key = Some(&key[..]);
         let properties = &Properties { headers: &headers, dedup_key, ..Properties::NONE };
         let to = session.destination(to);

@@ -7,28 +7,101 @@ use crate::admin::push::{PAGE_MAX, PushReply, PushRequest, failed, note_missing_
 use crate::error::Refused;
 use crate::push::{PushReport, Secret};
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::sharding::admin::merged::{Merged, merge_by_name};
 use courant_engine::Refusal;
 use courant_engine::collections::OrderBy as _;
 use courant_engine::partition::ShardSet;
+use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::time::Duration;
 
 /// The longest wait for the shard of a subscription's queue.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(5);
 
-crate::delivery::link::calls! {
-    async fn push_at(session, wanted: PushRequest<'_>) -> Result<PushReply, Refused>
-        = serve_push.await;
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ServePush<'a> {
+    #[serde(borrow)]
+    wanted: PushRequest<'a>,
+}
 
-    /// Returns one shard's subscriptions of a queue.
-    async fn pushes_of_at(session, queue: &str) -> Vec<PushReport> = pushes_of;
+impl Call for ServePush<'_> {
+    const NAME: &'static str = "push_at";
+    type Reply = Result<PushReply, Refused>;
 
-    /// Checks that a subscription of another shard can consume a queue.
-    async fn check_push_queue_at(session, queue: &str) -> Result<(), Refusal> {
+    fn place(&self) -> Place<'_> {
+        match self.wanted {
+            PushRequest::List(..) => Place::Each,
+            PushRequest::Set(name, _)
+            | PushRequest::Show(name)
+            | PushRequest::Test(name)
+            | PushRequest::Rotate(name)
+            | PushRequest::Delete(name) => Place::OwnerOf(name),
+        }
+    }
+
+    fn repeat(&self) -> Repeat {
+        match self.wanted {
+            PushRequest::List(..) | PushRequest::Show(_) => Repeat::ReadOnly,
+            PushRequest::Set(..)
+            | PushRequest::Test(_)
+            | PushRequest::Rotate(_)
+            | PushRequest::Delete(_) => Repeat::Fail,
+        }
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.serve_push(self.wanted).await
+    }
+}
+
+/// Returns one shard's subscriptions of a queue.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ListQueuePushes<'a> {
+    queue: &'a str,
+}
+
+impl Call for ListQueuePushes<'_> {
+    const NAME: &'static str = "pushes_of_at";
+    type Reply = Vec<PushReport>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.pushes_of(self.queue)
+    }
+}
+
+/// Checks that a subscription of another shard can consume a queue.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CheckPushQueue<'a> {
+    queue: &'a str,
+}
+
+impl Call for CheckPushQueue<'_> {
+    const NAME: &'static str = "check_push_queue_at";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue } = self;
         {
             let state = session.shard.lock();
-            let (_, namespace, _) = state.engine.principal_of(session.id).ok_or(Refusal::Closing)?;
+            let (_, namespace, _) =
+                state.engine.principal_of(session.id).ok_or(Refusal::Closing)?;
             state.engine.check_push_queue(namespace, queue)?;
         }
         // The queue's shard does not know about a paused subscription, and would let it expire.
@@ -51,7 +124,7 @@ impl Session {
             | PushRequest::Rotate(name)
             | PushRequest::Delete(name) => name,
         };
-        let reply = self.push_at(self.owner(name), wanted).await;
+        let reply = self.call(ServePush { wanted }).await;
         let mut reply = reply.map_err(|refusal| Refused::about(refusal, name))??;
         if let PushReply::Push { report, secret, .. } = &mut reply {
             report.secret = secret.as_deref().and_then(Secret::parse);
@@ -67,7 +140,7 @@ impl Session {
     ) -> Result<PushReply, Refused> {
         let count = count.clamp(1, PAGE_MAX);
         let wanted = || PushRequest::List(after.map(str::to_owned), count);
-        let mut replies = self.gather(request::push_at(wanted())).await;
+        let mut replies = self.gather(ServePush { wanted: wanted() }.request()).await;
         replies.push((self.here(), Ok(self.serve_push(wanted()).await)));
         let mut parts = Merged::whole(Vec::new());
         for (shard, reply) in replies {
@@ -96,7 +169,7 @@ impl Session {
     ) -> ShardSet {
         let Ok(asking) = self.detached() else { return self.shards().without(self.here()) };
         let mut missing = ShardSet::NONE;
-        for (shard, found) in asking.gather(request::pushes_of_at(queue)).await {
+        for (shard, found) in asking.gather(ListQueuePushes { queue }.request()).await {
             match found {
                 Ok(found) => pushes.extend(found),
                 Err(_) => missing = missing.with(shard),
@@ -153,7 +226,7 @@ impl Session {
     async fn probe_push_queue(&self, queue: &str) -> Result<(), Refusal> {
         let Some(partition) = self.shard.partition.get() else { return Ok(()) };
         let namespace = &self.reporter.party.namespace;
-        let probe = request::check_push_queue_at(queue);
+        let probe = CheckPushQueue { queue }.request();
         let call = partition.call_repeatable(partition.owner(namespace, queue), namespace, probe);
         tokio::time::timeout(PROBE_TIME_MAX, call).await.unwrap_or(Err(Refusal::NoLeader))?
     }

@@ -1,13 +1,31 @@
 //! Rejects a policy whose alternate exchange would need a routing table.
 
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use courant_engine::{PolicyRule, Refusal};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-crate::delivery::link::calls! {
-    /// Checks the alternate of a policy against the exchanges of this shard.
-    pub(crate) async fn check_alternate(session, rule: PolicyRule) -> Result<(), Refusal> {
-        session.check_alternate_here(&rule).await
+/// Checks the alternate of a policy against the exchanges of this shard.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CheckAlternate {
+    rule: PolicyRule,
+}
+
+impl Call for CheckAlternate {
+    const NAME: &'static str = "check_alternate";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.check_alternate_here(&self.rule).await
     }
 }
 
@@ -27,7 +45,7 @@ impl Session {
             return Err(Refusal::NotAllowed);
         }
         self.check_alternate_here(rule).await?;
-        self.ask_others(request::check_alternate(rule.clone())).await
+        self.ask_others(CheckAlternate { rule: rule.clone() }.request()).await
     }
 
     async fn check_alternate_here(&self, rule: &PolicyRule) -> Result<(), Refusal> {

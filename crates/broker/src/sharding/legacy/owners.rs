@@ -1,18 +1,38 @@
 //! Finds the shards of a message by asking the owner of its exchange for the listeners.
 
-use crate::delivery::link::{calls, decode};
+use crate::delivery::link::decode;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::session::links::{Question, Way};
 use crate::session::publish::Outgoing;
 use crate::sharding::messages::parcel::owning_name;
 use crate::sharding::messages::ways::parts;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Publish, Refusal};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-calls! {
-    /// Returns the listeners of each destination.
-    async fn listeners_at(session, destinations: Vec<Publish<'_>>) -> Vec<ShardSet> {
+/// Returns the listeners of each destination.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ListListeners<'a> {
+    #[serde(borrow)]
+    destinations: Vec<Publish<'a>>,
+}
+
+impl Call for ListListeners<'_> {
+    const NAME: &'static str = "listeners_at";
+    type Reply = Vec<ShardSet>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { destinations } = self;
         let engine = &session.shard.lock().engine;
         destinations.into_iter().map(|to| engine.listeners(session.id, to)).collect()
     }
@@ -47,7 +67,7 @@ impl Session {
         }
         let Some(links) = &mut self.links else { return Vec::new() };
         let ask = |(owner, (indexes, parts))| {
-            let request = request::listeners_at(parts);
+            let request = ListListeners { destinations: parts }.request();
             let arguments = request.arguments.unwrap_or_default();
             let pending = links.to(owner, &self.outbox).start_call(request.name, &arguments);
             Question { pending, indexes }

@@ -1,22 +1,50 @@
 //! Receives the dead letters and the moved messages of other shards (`crossing.rs`).
 
+use crate::delivery::link::Request;
 use crate::jobs::forward::{Moved, Once};
 use crate::jobs::mover::requested_delay;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::shard::state::State;
 use crate::sharding::messages::parcel::{
     Arrival, Forwarded, destinations, is_unroutable, may_pass,
 };
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
+use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 
-crate::delivery::link::calls! {
-    /// Adds messages to this shard's queues in order, and waits until they are committed.
-    pub(crate) async fn accept_forwarded_at(session, batch: Vec<Forwarded>)
-        -> Result<Vec<Arrival>, Refusal>
-    {
-        session.accept_forwarded(&batch).await
+/// Adds messages to this shard's queues in order, and waits until they are committed.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AcceptForwarded {
+    pub(crate) batch: Vec<Forwarded>,
+}
+
+impl Call for AcceptForwarded {
+    const NAME: &'static str = "accept_forwarded_at";
+    type Reply = Result<Vec<Arrival>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::FromStoredOutcome
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.accept_forwarded(&self.batch).await
+    }
+}
+
+impl AcceptForwarded {
+    /// Like [`Call::request`], for messages that the sender keeps.
+    pub(crate) fn request_for(batch: &[&Forwarded]) -> Request<<Self as Call>::Reply> {
+        #[derive(Serialize)]
+        struct Borrowed<'a> {
+            batch: &'a [&'a Forwarded],
+        }
+        Request::new(Self::NAME, &Borrowed { batch })
     }
 }
 

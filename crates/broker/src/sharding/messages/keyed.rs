@@ -5,6 +5,7 @@ use crate::jobs::forward::hidden_key;
 use crate::message::confirm::ConfirmLevel;
 use crate::message::envelope;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::session::links::Way;
 use crate::session::publish::{DestinationId, Outgoing, REFUSED_PAUSE};
 use crate::session::publish_mode::{PartialDelivery, PublishMode};
@@ -12,6 +13,7 @@ use crate::session::transaction::With;
 use crate::sharding::messages::parcel::{Address, Parcel, is_unroutable};
 use courant_engine::partition::ShardSet;
 use courant_engine::{Header, Properties, Refusal, Route};
+use serde::{Deserialize, Serialize};
 use std::hash::{BuildHasher as _, RandomState};
 
 /// The shards that have accepted a message in the attempts so far.
@@ -24,22 +26,57 @@ pub(crate) struct Sent {
     pub(crate) missing: Option<Refusal>,
 }
 
-crate::delivery::link::calls! {
-    /// Publishes a message on one shard unless its key has been used, and waits for the commit.
-    /// Returns whether it has a recipient there.
-    pub(crate) async fn publish_keyed_at(session, parcel: Parcel, accepts_partial: bool)
-        -> Result<bool, Refusal>
-    {
+/// Publishes a message on one shard unless its key has been used, and waits for the commit.
+/// Returns whether it has a recipient there.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PublishKeyed {
+    parcel: Parcel,
+    accepts_partial: bool,
+}
+
+impl Call for PublishKeyed {
+    const NAME: &'static str = "publish_keyed_at";
+    type Reply = Result<bool, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::FromStoredOutcome
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { parcel, accepts_partial } = self;
         let mut mode = PublishMode::default();
         if accepts_partial {
             mode.partial_delivery = PartialDelivery::IfTooLargeOrFull;
         }
         session.publish_parcel(&parcel, mode).await
     }
+}
 
-    /// Like `publish_keyed_at`, with all modes of the publisher.
-    async fn publish_with_modes_at(session, parcel: Parcel, modes: u8) -> Result<bool, Refusal> {
-        session.publish_parcel(&parcel, PublishMode::decode(modes).0).await
+/// Like [`PublishKeyed`], with all modes of the publisher.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PublishWithModes {
+    parcel: Parcel,
+    modes: u8,
+}
+
+impl Call for PublishWithModes {
+    const NAME: &'static str = "publish_with_modes_at";
+    type Reply = Result<bool, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::FromStoredOutcome
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.publish_parcel(&self.parcel, PublishMode::decode(self.modes).0).await
     }
 }
 
@@ -117,13 +154,14 @@ impl Session {
         let (shards, mut rejection) = (way.shards.without(self.local_shard()), None);
         for shard in ShardSet(shards.0 & !sent.shards.0).iter() {
             let parcel = self.parcel_of(shard, &message, way, key)?;
-            let mut reply =
-                self.publish_with_modes_at(shard, parcel, self.mode.encode(false)).await;
+            let mut reply = self
+                .call_on(shard, PublishWithModes { parcel, modes: self.mode.encode(false) })
+                .await;
             if reply == Err(Refusal::NotSupported) {
                 // That shard's leader runs an earlier release.
                 let accepts_partial = self.mode.partial_delivery.tolerates(Refusal::QueueFull);
                 let parcel = self.parcel_of(shard, &message, way, key)?;
-                reply = self.publish_keyed_at(shard, parcel, accepts_partial).await;
+                reply = self.call_on(shard, PublishKeyed { parcel, accepts_partial }).await;
             }
             match reply? {
                 Ok(is_routed) => {

@@ -1,6 +1,5 @@
 //! The messages that the broker itself sends to other shards, and its record of where they arrived.
 
-use crate::delivery::link::Request;
 use crate::jobs::forward::{Forwarding, Moved};
 use crate::message::destination::Destination;
 use crate::message::envelope::{self, Envelope};
@@ -142,11 +141,6 @@ impl Forwarded {
             skips_full: how.skips_full,
             is_routed: how.is_routed,
         }
-    }
-
-    /// Returns the request for `accept_forwarded_at`, which `session/forwarded.rs` serves.
-    pub(crate) fn request(batch: &[&Self]) -> Request<Result<Vec<Arrival>, Refusal>> {
-        Request::new("accept_forwarded_at", &(batch,))
     }
 
     /// Returns the shard that the message leaves, to whose clock its times refer.

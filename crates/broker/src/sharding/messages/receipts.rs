@@ -11,6 +11,8 @@
 //! If a shard has no leader at that time, only its rows wait. Its return is an error, so that the
 //! relay reads all receipts again.
 
+use crate::session::call::{Call, Place, Repeat};
+use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,7 +100,7 @@ async fn call<R: DeserializeOwned>(
 }
 
 async fn await_shard(partition: Partition, shard: u16, queue: String) {
-    let open = || call(&partition, shard, request::open_receipts_at(&queue));
+    let open = || call(&partition, shard, OpenReceipts { queue: &queue }.request());
     while open().await == Err(Refusal::NoLeader) {
         tokio::time::sleep(RETRY).await;
     }
@@ -106,7 +108,7 @@ async fn await_shard(partition: Partition, shard: u16, queue: String) {
 
 impl ShardReceipts {
     pub(crate) async fn open(partition: Partition, queue: String) -> Result<Self, Refusal> {
-        let open = |shard| call(&partition, shard, request::open_receipts_at(&queue));
+        let open = |shard| call(&partition, shard, OpenReceipts { queue: &queue }.request());
         let opened = join_all((0..partition.count()).map(open)).await;
         let (mut tokens, mut stopped, mut dirty) = (Vec::new(), JoinSet::new(), ShardSet::NONE);
         let mut stored = HashMap::<_, ShardSet>::new();
@@ -225,7 +227,7 @@ impl ShardReceipts {
             return Ok(vec![Err(Refusal::NoLeader); count]);
         };
         self.dirty = self.dirty.with(shard);
-        let call = session.publish_rows_at(shard, &self.queue, token, parcels);
+        let call = session.call_on(shard, PublishRows { queue: &self.queue, token, parcels });
         let reply = tokio::time::timeout(CALL_TIME_MAX, call).await;
         let results = reply.unwrap_or(Err(Refusal::NoLeader))??;
         if results.len() == count { Ok(results) } else { Err(Refusal::NotSupported) }
@@ -251,7 +253,8 @@ impl ShardReceipts {
             let rows = self.stored.iter().filter(|(_, shards)| shards.has(shard));
             let kept: Vec<u8> = rows.flat_map(|(row, _)| *row).collect();
             let token = self.tokens[usize::from(shard)].ok_or(Refusal::NoLeader)?;
-            let request = request::clear_receipts_at(&self.queue, token, ByteBuf::from(kept));
+            let request =
+                ClearReceipts { queue: &self.queue, token, kept: ByteBuf::from(kept) }.request();
             calls.push(call(&self.partition, shard, request));
         }
         try_join_all(calls).await?;
@@ -260,9 +263,26 @@ impl ShardReceipts {
     }
 }
 
-crate::delivery::link::calls! {
-    /// Replaces the token of a queue of receipts. Returns it with the rows of all receipts.
-    async fn open_receipts_at(session, queue: &str) -> Result<(u64, ByteBuf), Refusal> {
+/// Replaces the token of a queue of receipts. Returns it with the rows of all receipts.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct OpenReceipts<'a> {
+    queue: &'a str,
+}
+
+impl Call for OpenReceipts<'_> {
+    const NAME: &'static str = "open_receipts_at";
+    type Reply = Result<(u64, ByteBuf), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue } = self;
         let jobs = Arc::clone(&session.jobs);
         let mut relays = jobs.relays.lock().await;
         relays.remove(queue);
@@ -279,21 +299,59 @@ crate::delivery::link::calls! {
         relays.insert(queue.to_owned(), (token, route));
         Ok((token, ByteBuf::from(rows)))
     }
+}
 
-    /// Publishes as many rows as possible in one transaction with their receipt.
-    async fn publish_rows_at(session, queue: &str, token: u64, parcels: Vec<Parcel>)
-        -> Result<Vec<Stored>, Refusal>
-    {
+/// Publishes as many rows as possible in one transaction with their receipt.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PublishRows<'a> {
+    queue: &'a str,
+    token: u64,
+    parcels: Vec<Parcel>,
+}
+
+impl Call for PublishRows<'_> {
+    const NAME: &'static str = "publish_rows_at";
+    type Reply = Result<Vec<Stored>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::Fail
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, token, parcels } = self;
         let mut local = session.local_twin()?;
         let results = local.publish_rows((queue, token), &parcels).await?;
         local.published().await?;
         Ok(results)
     }
+}
 
-    /// Removes the receipts that have none of the rows in `kept`.
-    async fn clear_receipts_at(session, queue: &str, token: u64, kept: ByteBuf)
-        -> Result<(), Refusal>
-    {
+/// Removes the receipts that have none of the rows in `kept`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ClearReceipts<'a> {
+    queue: &'a str,
+    token: u64,
+    kept: ByteBuf,
+}
+
+impl Call for ClearReceipts<'_> {
+    const NAME: &'static str = "clear_receipts_at";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::Fail
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { queue, token, kept } = self;
         let jobs = Arc::clone(&session.jobs);
         let relays = jobs.relays.lock().await;
         if relays.get(queue).is_none_or(|(current, _)| *current != token) {

@@ -5,10 +5,10 @@
 
 use crate::error::Refused;
 use crate::message::destination::{Destination, Target};
-use crate::message::envelope;
 use crate::platform::threads;
-use crate::schedule::{Definition, Missed, ScheduleChange, message_of, outgoing};
+use crate::schedule::{Definition, message_of, outgoing};
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::session::embedded::EmbeddedSession;
 use crate::session::transaction::{Run, With};
 use crate::sharding::messages::keyed::Sent;
@@ -18,7 +18,6 @@ use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::{Name, NamespaceId, Publish, Refusal};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use serde_bytes::ByteBuf;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -27,64 +26,26 @@ use tokio::task::JoinSet;
 /// The most concurrent runs whose destinations are on the same other shard.
 const RUNS_PER_SHARD_MAX: usize = 32;
 
-/// A [`ScheduleChange`] for another shard.
+/// Checks on its owner that a destination exists.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct SentChange<'a> {
-    #[serde(borrow)]
-    cron: Option<&'a str>,
-    #[serde(borrow)]
-    zone: Option<&'a str>,
-    missed: Option<Missed>,
-    paused: Option<bool>,
-    #[serde(borrow)]
-    to: Option<Destination<'a>>,
-    ttl_ms: Option<u64>,
-    /// The envelope and the payload.
-    message: Option<ByteBuf>,
+pub(crate) struct ProbeDestination {
+    to: Address,
 }
 
-impl<'a> From<&ScheduleChange<'a>> for SentChange<'a> {
-    fn from(change: &ScheduleChange<'a>) -> Self {
-        let ScheduleChange { cron, zone, missed, paused, to, ttl_ms, message } = *change;
-        let message = message.map(|(properties, payload)| {
-            let mut body = Vec::new();
-            envelope::encode(&mut body, (b"", b""), b"", properties);
-            body.extend_from_slice(payload);
-            ByteBuf::from(body)
-        });
-        Self { cron, zone, missed, paused, to, ttl_ms, message }
-    }
-}
+impl Call for ProbeDestination {
+    const NAME: &'static str = "probe_destination_at";
+    type Reply = Result<(), Refusal>;
 
-crate::delivery::link::calls! {
-    pub(crate) async fn set_schedule_at(session, name: &str, change: SentChange<'_>)
-        -> Result<(), Refused>
-    {
-        let SentChange { cron, zone, missed, paused, to, ttl_ms, message: body } = change;
-        let envelope = body.as_ref().and_then(|it| envelope::decode(it));
-        let mut headers = Vec::new();
-        let encoded = envelope.map_or(&b""[..], |it| it.properties);
-        let properties = envelope::decode_properties(encoded, &mut headers);
-        let message = envelope.map(|it| (&properties, it.payload));
-        let change = ScheduleChange { cron, zone, missed, paused, to, ttl_ms, message };
-        session.set_schedule(name, &change).await
+    fn place(&self) -> Place<'_> {
+        Place::Each
     }
 
-    pub(crate) async fn schedule_message_at(session, name: &str) -> Result<ByteBuf, Refusal> {
-        session.shard.lock().engine.namespace_for(session.id, name)?;
-        let (_, schedule) = session.schedule(name)?.ok_or(Refusal::NoSuchSchedule)?;
-        session.template_of(&schedule).await.map(ByteBuf::from)
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
     }
 
-    pub(crate) async fn end_schedule_at(session, name: &str) -> Result<(), Refusal>
-        = end_schedule.await;
-
-    pub(crate) async fn run_schedule_at(session, name: &str) -> Result<(), Refused>
-        = run_schedule.await;
-
-    /// Checks on its owner that a destination exists.
-    async fn probe_destination_at(session, to: Address) -> Result<(), Refusal> {
-        session.probe_destination(&to)
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.probe_destination(&self.to)
     }
 }
 
@@ -99,7 +60,7 @@ impl Session {
             let namespace = &self.reporter.party.namespace;
             let owner = owner_of(partition, namespace, address.destination());
             if owner != self.here() {
-                let probe = request::probe_destination_at(address);
+                let probe = ProbeDestination { to: address }.request();
                 found =
                     Box::pin(partition.call_repeatable(owner, namespace, probe)).await.flatten();
             }

@@ -7,10 +7,12 @@ use super::lease::WAIT_MAX;
 use super::table::{POLL_TIME, alive};
 use crate::platform::tasks;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::shard::Shard;
 use crate::sharding::partition::Partition;
 use courant_engine::bugs::Bug;
 use courant_engine::{ExchangeId, ExchangePlace, Refusal, Topology};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tokio::time::{Duration, Instant, sleep, timeout};
 
@@ -33,7 +35,7 @@ pub(super) fn delete_if_unused(shard: &Arc<Shard>, partition: Partition, place: 
     deletions.send_if_modified(|all| all.insert(deletion));
     tasks::spawn(async move {
         while alive(&shard).is_some() {
-            let request = request::delete_unused_at(name.as_str(), id);
+            let request = DeleteUnused { name: name.as_str(), id }.request();
             let result = partition.call(owner, namespace.as_str(), request).await.flatten();
             // A request must not wait for as long as the owner is stopped.
             deletions.send_if_modified(|all| all.remove(&deletion));
@@ -88,9 +90,27 @@ impl Session {
     }
 }
 
-crate::delivery::link::calls! {
-    /// Deletes the exchange with this name and ID, unless it has a binding by now.
-    async fn delete_unused_at(session, name: &str, id: ExchangeId) -> Result<(), Refusal> {
+/// Deletes the exchange with this name and ID, unless it has a binding by now.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DeleteUnused<'a> {
+    name: &'a str,
+    id: ExchangeId,
+}
+
+impl Call for DeleteUnused<'_> {
+    const NAME: &'static str = "delete_unused_at";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.name)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { name, id } = self;
         let shard = Arc::clone(&session.shard);
         let declared = || shard.routing.redeclared.lock().get(&id).copied();
         let seen = declared();

@@ -1,56 +1,26 @@
-//! Sends a change to the shard that owns its name, and makes it there.
+//! Makes a change on the shard that owns its name, and reports it to the others.
 
 use crate::session::Session;
 use crate::sharding::partition::Boxed;
 use courant_engine::Topology::{Bind, DeclareExchange, DeclareNamespace, DeleteExchange, Unbind};
-use courant_engine::Topology::{ChangeQueue, DeclareQueue, DeclareQueueWith, DeleteQueue};
+use courant_engine::Topology::{ChangeQueue, DeclareQueue, DeclareQueueWith};
 use courant_engine::bugs::Bug;
 use courant_engine::exchange::ALL_TOPICS;
-use courant_engine::{BindTo, ExchangeExtras, Refusal, SentTopology, Topology};
-
-crate::delivery::link::calls! {
-    /// Makes a change on the shard that owns its name.
-    pub(crate) async fn change_at(session, change: SentTopology<'_>) -> Result<(), Refusal> {
-        let change = change.get();
-        match session.change(change).await {
-            // The previous leader may have removed it for this very request.
-            Err(Refusal::NoSuchQueue | Refusal::NoSuchExchange | Refusal::NoSuchBinding)
-                if matches!(change, DeleteQueue { .. } | DeleteExchange { .. } | Unbind { .. })
-                    && session.may_be_repeated() =>
-            {
-                Ok(())
-            }
-            done => done,
-        }
-    }
-}
+use courant_engine::{BindTo, ExchangeExtras, Refusal, Topology};
 
 impl Session {
-    /// Makes a change in a cluster with several shards. A binding belongs to its destination.
-    pub(crate) fn route_change<'a>(
+    /// Makes a change whose name belongs to this shard, in a cluster with several.
+    pub(crate) fn change_among_shards<'a>(
         &'a mut self,
         request: Topology<'a>,
     ) -> Boxed<'a, Result<(), Refusal>> {
         Box::pin(async move {
-            let name = match request {
-                DeclareNamespace(name) => return self.declare_namespace_everywhere(name).await,
-                DeclareExchange(name, _)
-                | DeleteExchange { name, .. }
-                | DeclareQueue(name, _)
-                | DeclareQueueWith(name, _)
-                | ChangeQueue(name, _)
-                | DeleteQueue { name, .. }
-                | Bind { to: BindTo::Queue(name) | BindTo::Exchange(name), .. }
-                | Unbind { to: BindTo::Queue(name) | BindTo::Exchange(name), .. } => name,
-            };
-            if let Some(shard) = self.other_shard(name) {
-                return self.change_at(shard, request.into()).await?;
-            }
             match request {
+                DeclareNamespace(name) => return self.declare_namespace_everywhere(name).await,
                 DeclareQueue(..) | DeclareQueueWith(..) | ChangeQueue(..) => {
                     return self.change_one(request).await;
                 }
-                DeclareExchange(_, it) if it.alternate.is_some() || it.auto_delete => {
+                DeclareExchange(name, it) if it.alternate.is_some() || it.auto_delete => {
                     let extras = ExchangeExtras::default();
                     return self.write_exchange(name, it, &extras).await.map(drop);
                 }

@@ -10,7 +10,10 @@
 //! copy with bindings and the routing table answer in its place.
 
 use crate::session::Session;
-use crate::sharding::topology::listeners::request;
+use crate::session::call::Call as _;
+use crate::sharding::topology::listeners::AddListener;
+use crate::sharding::topology::listeners::DescribeOriginal;
+use crate::sharding::topology::listeners::FindOriginalKind;
 use courant_engine::{
     BindTo, ExchangeExtras, ExchangeId, ExchangeKind, ExchangeOptions, Original, Refusal, Topology,
 };
@@ -29,8 +32,9 @@ impl Session {
         for _ in 0..ATTEMPTS_MAX {
             let mut copy = self.copy_of_stopped_shard(exchange);
             if copy.is_none() {
-                let original =
-                    self.ask_owner(exchange, request::describe_original(exchange)).await??;
+                let original = self
+                    .ask_owner(exchange, DescribeOriginal { name: exchange }.request())
+                    .await??;
                 self.shard.lock().engine.could_bind_copy(id, original.kind, binding)?;
                 copy = self.registered_copy(exchange, &original).await?;
             }
@@ -80,7 +84,9 @@ impl Session {
         if copy.is_current && copy.is_bound && original.listeners.has(here) {
             return Ok(Some(copy.id));
         }
-        let added = self.ask_owner(name, request::add_listener(name, original.id, here)).await;
+        let added = self
+            .ask_owner(name, AddListener { name, original: original.id, listener: here }.request())
+            .await;
         let added = added.and_then(|added| added);
         if added.is_ok() && copy.is_current {
             return Ok(Some(copy.id));
@@ -120,7 +126,8 @@ impl Session {
         use Refusal::{NoSuchBinding, NoSuchExchange, NoSuchQueue, QueueExclusive};
         match self.change_one(unbind).await {
             Err(NoSuchExchange | NoSuchQueue | QueueExclusive | NoSuchBinding) => {
-                let kind = self.ask_owner(exchange, request::kind_of_original(exchange)).await?;
+                let kind =
+                    self.ask_owner(exchange, FindOriginalKind { name: exchange }.request()).await?;
                 kind.ok_or(NoSuchExchange)?;
                 self.shard.lock().engine.check_destination(self.id, to)?;
                 Err(NoSuchBinding)
@@ -143,7 +150,7 @@ impl Session {
         if self.shard.lock().engine.permit_change(self.id, &bind).is_err() {
             return Ok(None);
         }
-        self.ask_owner(exchange, request::kind_of_original(exchange)).await
+        self.ask_owner(exchange, FindOriginalKind { name: exchange }.request()).await
     }
 
     /// Returns true if an exchange exists on its own shard, regardless of permissions.
@@ -151,6 +158,9 @@ impl Session {
         if self.is_own(exchange) {
             return self.shard.lock().engine.has_exchange(self.id, exchange);
         }
-        matches!(self.ask_owner(exchange, request::kind_of_original(exchange)).await, Ok(Some(_)))
+        matches!(
+            self.ask_owner(exchange, FindOriginalKind { name: exchange }.request()).await,
+            Ok(Some(_))
+        )
     }
 }

@@ -6,44 +6,141 @@
 //!
 //! The remote methods check no permission, because shards call them over their own links.
 
-use crate::delivery::link::{RepeatableReply, Request};
+use crate::delivery::link::{Reply, Request};
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::shard::Shard;
 use crate::sharding::partition::Boxed;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::partition::ShardSet;
 use courant_engine::{ExchangeId, ExchangeKind, ExchangeOptions, Original, Refusal, Topology};
 use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest wait for other changes of listeners, which are slow while a shard has no leader.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(20);
 
-crate::delivery::link::calls! {
-    /// Describes an exchange of this shard, which is created first if it is built in.
-    pub(crate) async fn describe_original(session, name: &str) -> Result<Original, Refusal> {
+/// Describes an exchange of this shard, which is created first if it is built in.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DescribeOriginal<'a> {
+    pub(crate) name: &'a str,
+}
+
+impl Call for DescribeOriginal<'_> {
+    const NAME: &'static str = "describe_original";
+    type Reply = Result<Original, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.name)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { name } = self;
         session.shard.start_routing_table().await?;
         session.provide(name).await?;
         session.report_routes().await?;
         session.shard.lock().engine.original(session.id, name)
     }
+}
 
-    /// Returns the type of an exchange of this shard.
-    pub(crate) async fn kind_of_original(session, name: &str) -> Option<ExchangeKind> {
-        session.shard.lock().engine.kind_unchecked(session.id, name)
+/// Returns the type of an exchange of this shard.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FindOriginalKind<'a> {
+    pub(crate) name: &'a str,
+}
+
+impl Call for FindOriginalKind<'_> {
+    const NAME: &'static str = "kind_of_original";
+    type Reply = Option<ExchangeKind>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.name)
     }
 
-    /// Records a listener of the exchange with this name and ID.
-    pub(crate) async fn add_listener(session, name: &str, original: ExchangeId, listener: u16)
-        -> Result<(), Refusal> = record_listener.await;
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
 
-    /// Records a listener of `amq.topic`.
-    pub(crate) async fn add_topic_listener(session, listener: u16) -> Result<(), Refusal>
-        = record_topic_listener.await;
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.shard.lock().engine.kind_unchecked(session.id, self.name)
+    }
+}
 
-    /// Deletes the copy of an exchange. Returns false if `if_unused` has kept it.
-    pub(crate) async fn drop_copy(session, name: &str, if_unused: bool) -> Result<bool, Refusal> {
+/// Records a listener of the exchange with this name and ID.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AddListener<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) original: ExchangeId,
+    pub(crate) listener: u16,
+}
+
+impl Call for AddListener<'_> {
+    const NAME: &'static str = "add_listener";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.name)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.record_listener(self.name, self.original, self.listener).await
+    }
+}
+
+/// Records a listener of `amq.topic`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AddTopicListener {
+    listener: u16,
+}
+
+impl Call for AddTopicListener {
+    const NAME: &'static str = "add_topic_listener";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.record_topic_listener(self.listener).await
+    }
+}
+
+/// Deletes the copy of an exchange. Returns false if `if_unused` has kept it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DropCopy<'a> {
+    name: &'a str,
+    if_unused: bool,
+}
+
+impl Call for DropCopy<'_> {
+    const NAME: &'static str = "drop_copy";
+    type Reply = Result<bool, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { name, if_unused } = self;
         let is_deleted = session.delete_copy(name, None, if_unused).await?;
         session.report_routes().await.map(|()| is_deleted)
     }
@@ -58,7 +155,7 @@ impl Shard {
 
 impl Session {
     /// Calls a method on another shard with all permissions. A link's session can do that too.
-    fn ask_shard<R: RepeatableReply + Send + 'static>(
+    fn ask_shard<R: Reply>(
         &self,
         shard: u16,
         request: Request<R>,
@@ -72,7 +169,7 @@ impl Session {
     }
 
     /// Like [`Self::ask_shard`], on the owner of a name.
-    pub(crate) fn ask_owner<R: RepeatableReply + Send + 'static>(
+    pub(crate) fn ask_owner<R: Reply>(
         &self,
         name: &str,
         request: Request<R>,
@@ -129,7 +226,7 @@ impl Session {
         if listeners.is_empty() || name == ALL_TOPICS {
             return Ok(true);
         }
-        let ask = |shard| self.ask_shard(shard, request::drop_copy(name, if_unused));
+        let ask = |shard| self.ask_shard(shard, DropCopy { name, if_unused }.request());
         let asked: Vec<_> = listeners.iter().map(ask).collect();
         let replies = join_all(asked).await;
         let mut removed = ShardSet::NONE;
@@ -167,9 +264,9 @@ impl Session {
         }
         // This shard's own record comes last, so it shows that the others have theirs.
         if shard.lock().engine.routes_by_listeners() {
-            self.ask_others(request::add_topic_listener(here)).await?;
+            self.ask_others(AddTopicListener { listener: here }.request()).await?;
         } else if here > 0 {
-            self.ask_shard(0, request::add_topic_listener(here)).await??;
+            self.ask_shard(0, AddTopicListener { listener: here }.request()).await??;
         }
         self.record_topic_listener(here).await
     }

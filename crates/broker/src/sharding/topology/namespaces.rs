@@ -7,14 +7,16 @@
 //!
 //! [`reconcile`] completes the requests that have failed halfway.
 
-use crate::delivery::link::{Request, calls, encode};
+use crate::delivery::link::{Request, encode};
 use crate::error::Refused;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::shard::Shard;
 use crate::sharding::partition::Partition;
 use crate::stats::audit::Audit;
 use courant_engine::{Name, NamespaceState, PolicyRule, Refusal, Topology};
 use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Weak};
@@ -59,8 +61,7 @@ impl Session {
         self.change(Topology::DeclareNamespace(name))
             .await
             .map_err(|it| self.explained(it, name))?;
-        let shard = self.local_shard();
-        let now = self.namespace_at(shard, name).await?.unwrap_or_default();
+        let now = self.call(ReadNamespace { name }).await?.unwrap_or_default();
         let state = NamespaceState { metadata: update(now.metadata.as_deref()), is_deleted: false };
         if state == now { Ok(()) } else { self.set_namespace(name, state).await }
     }
@@ -86,9 +87,9 @@ impl Session {
             refusal: Refusal::ClusterConflict,
             sentence: format!("cannot change namespace {name:?}: {cause}"),
         })?;
-        let mut done = self.set_namespace_at(0, name, state).await.flatten();
+        let mut done = self.call(SetNamespace { name, state }).await.flatten();
         if let (Ok(()), Some(partition)) = (done, self.shard.partition.get()) {
-            let spread = partition.run_on(1, name, request::copy_policies_at());
+            let spread = partition.run_on(1, name, CopyPolicies.request());
             done = spread.await.map_err(|(_, refusal)| refusal);
         }
         done.map_err(|refusal| self.explained(refusal, name))
@@ -105,13 +106,13 @@ impl Session {
             Err(Refusal::CrossShard) => return Err(Refused::distant_policy(&name)),
             checked => checked.map_err(|refusal| self.explained(refusal, &name))?,
         }
-        self.set_policy_at(0, rule).await.map_err(|refusal| Refused::about(refusal, &name))??;
+        self.call(SetPolicy { rule }).await.map_err(|refusal| Refused::about(refusal, &name))??;
         self.spread_policies(&name, "saved").await
     }
 
     /// Deletes a policy or an operator policy. Returns false if it does not exist.
     pub async fn delete_policy(&mut self, name: &str, is_operator: bool) -> Result<bool, Refused> {
-        let deleted = self.delete_policy_at(0, name, is_operator).await;
+        let deleted = self.call(DeletePolicy { name, is_operator }).await;
         let existed = deleted.map_err(|refusal| Refused::about(refusal, name))??;
         // An earlier attempt may have deleted it on shard 0 only.
         self.spread_policies(name, "deleted").await.map(|()| existed)
@@ -121,7 +122,7 @@ impl Session {
     async fn spread_policies(&self, name: &str, change: &str) -> Result<(), Refused> {
         let Some(partition) = self.shard.partition.get() else { return Ok(()) };
         let namespace = self.namespace_name().map_err(|refusal| Refused::about(refusal, name))?;
-        let step = request::copy_policies_at();
+        let step = CopyPolicies.request();
         // Shard 0 has the policies already, but they can change its part of the routing table.
         let spread = partition.run_on(0, namespace.as_str(), step).await;
         spread.map_err(|(shard, refusal)| Refused {
@@ -143,7 +144,7 @@ impl Session {
         // Without the lock, an older state could be written after a newer one.
         let _alone = shard.copying_policies.lock().await;
         let wanted = partition.first_policies(namespace.as_str()).await?;
-        let request = request::namespace_at(namespace.as_str());
+        let request = ReadNamespace { name: namespace.as_str() }.request();
         let state = match partition.call_repeatable(0, "/", request).await {
             // An earlier release stores no state.
             Err(Refusal::NotSupported) => None,
@@ -176,7 +177,7 @@ impl Refused {
 
 impl Partition {
     async fn declare_namespace(&self, name: &str) -> Result<(), Refusal> {
-        let step = request::declare_namespace_at(name);
+        let step = DeclareNamespace { name }.request();
         self.run_on(1, "/", step.clone()).await.map_err(|(_, refusal)| refusal)?;
         self.run_step(0, "/", step).await
     }
@@ -199,7 +200,7 @@ impl Partition {
         let mut all = Vec::<Arc<PolicyRule>>::new();
         loop {
             let after = all.last().map(|rule| (rule.is_operator, rule.name.as_str()));
-            let request = request::policies_after_at(after);
+            let request = ListPolicies { after }.request();
             let page = self.call_repeatable(0, namespace, request).await??;
             let is_last = page.len() < PAGE_MAX;
             all.extend(page);
@@ -213,7 +214,8 @@ impl Partition {
     async fn digests(&self, shard: u16) -> Result<BTreeMap<Name, u64>, Refusal> {
         let mut all = BTreeMap::<Name, u64>::new();
         loop {
-            let request = request::policy_digests_at(all.keys().next_back().map(Name::as_str));
+            let request =
+                ListPolicyDigests { after: all.keys().next_back().map(Name::as_str) }.request();
             let page = tokio::time::timeout(STEP_TIME_MAX, self.call(shard, "/", request)).await;
             let page = page.map_err(|_| Refusal::NoLeader)??;
             let is_last = page.len() < PAGE_MAX;
@@ -229,11 +231,11 @@ impl Partition {
         let (present, wanted) = (self.digests(self.shard).await?, self.digests(0).await?);
         for (name, digest) in &wanted {
             if !present.contains_key(name) {
-                self.run_step(self.shard, "/", request::declare_namespace_at(name.as_str()))
+                self.run_step(self.shard, "/", DeclareNamespace { name: name.as_str() }.request())
                     .await?;
             }
             if present.get(name) != Some(digest) {
-                self.run_step(self.shard, name.as_str(), request::copy_policies_at()).await?;
+                self.run_step(self.shard, name.as_str(), CopyPolicies.request()).await?;
             }
         }
         for name in present.keys() {
@@ -272,12 +274,48 @@ fn digest(state: Option<&NamespaceState>, rules: &[Arc<PolicyRule>]) -> u64 {
     hasher.finish()
 }
 
-calls! {
-    async fn declare_namespace_at(session, name: &str) -> Result<(), Refusal> {
-        session.change_one(Topology::DeclareNamespace(name)).await
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DeclareNamespace<'a> {
+    name: &'a str,
+}
+
+impl Call for DeclareNamespace<'_> {
+    const NAME: &'static str = "declare_namespace_at";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
     }
 
-    async fn set_namespace_at(session, name: &str, state: NamespaceState) -> Result<(), Refusal> {
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.change_one(Topology::DeclareNamespace(self.name)).await
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SetNamespace<'a> {
+    name: &'a str,
+    state: NamespaceState,
+}
+
+impl Call for SetNamespace<'_> {
+    const NAME: &'static str = "set_namespace_at";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { name, state } = self;
         let id = session.id;
         let written = session.write_records(|engine, _| {
             engine.permit_change(id, &Topology::DeclareNamespace(name))?;
@@ -285,34 +323,146 @@ calls! {
         });
         written.await.map(drop)
     }
+}
 
-    async fn namespace_at(session, name: &str) -> Option<NamespaceState> {
-        session.shard.lock().engine.namespace_state(name).cloned()
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadNamespace<'a> {
+    name: &'a str,
+}
+
+impl Call for ReadNamespace<'_> {
+    const NAME: &'static str = "namespace_at";
+    type Reply = Option<NamespaceState>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Connection
     }
 
-    async fn set_policy_at(session, rule: PolicyRule) -> Result<(), Refused>
-        = set_local_policy.await;
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
 
-    async fn delete_policy_at(session, name: &str, is_operator: bool) -> Result<bool, Refused> {
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.shard.lock().engine.namespace_state(self.name).cloned()
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SetPolicy {
+    rule: PolicyRule,
+}
+
+impl Call for SetPolicy {
+    const NAME: &'static str = "set_policy_at";
+    type Reply = Result<(), Refused>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.set_local_policy(self.rule).await
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DeletePolicy<'a> {
+    name: &'a str,
+    is_operator: bool,
+}
+
+impl Call for DeletePolicy<'_> {
+    const NAME: &'static str = "delete_policy_at";
+    type Reply = Result<bool, Refused>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { name, is_operator } = self;
         let id = session.id;
         let written =
             session.write_records(|engine, _| engine.admit_policy_deletion(id, name, is_operator));
         written.await.map_err(|refusal| session.explained(refusal, name))
     }
+}
 
-    async fn copy_policies_at(session) -> Result<(), Refusal> = copy_policies.await;
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CopyPolicies;
 
-    async fn policies_after_at(
-        session,
-        after: Option<(bool, &str)>,
-    ) -> Result<Vec<Arc<PolicyRule>>, Refusal> {
+impl Call for CopyPolicies {
+    const NAME: &'static str = "copy_policies_at";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.copy_policies().await
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ListPolicies<'a> {
+    #[serde(borrow)]
+    after: Option<(bool, &'a str)>,
+}
+
+impl Call for ListPolicies<'_> {
+    const NAME: &'static str = "policies_after_at";
+    type Reply = Result<Vec<Arc<PolicyRule>>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { after } = self;
         let mut rules = session.shard.lock().engine.list_policies(session.id)?;
         rules.retain(|rule| Some((rule.is_operator, rule.name.as_str())) > after);
         rules.truncate(PAGE_MAX);
         Ok(rules)
     }
+}
 
-    async fn policy_digests_at(session, after: Option<&str>) -> Vec<(Name, u64)> {
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ListPolicyDigests<'a> {
+    #[serde(borrow)]
+    after: Option<&'a str>,
+}
+
+impl Call for ListPolicyDigests<'_> {
+    const NAME: &'static str = "policy_digests_at";
+    type Reply = Vec<(Name, u64)>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { after } = self;
         let page = session.shard.lock().engine.policies_by_namespace(after, PAGE_MAX);
         let digests = page.into_iter().map(|(name, rules)| {
             let state = session.shard.lock().engine.namespace_state(name.as_str()).cloned();

@@ -6,9 +6,10 @@
 
 use crate::access::stored::{PAGE_BYTES_MAX, Update};
 use crate::delivery::link::stream::PATIENCE;
-use crate::delivery::link::{Hello, Link, calls};
+use crate::delivery::link::{Hello, Link};
 use crate::platform::tasks;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
 use crate::sharding::partition::Partition;
@@ -17,6 +18,7 @@ use crate::sharding::topology::lease::{Method, WAIT_MAX};
 use courant_engine::bugs::Bug;
 use courant_engine::partition::{SHARDS_MAX, ShardSet};
 use courant_engine::{ACCOUNTS_FORMAT, Account, Definition, Record, Refusal, RoutingChange};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -102,7 +104,9 @@ async fn follow(shard: Weak<Shard>, partition: Partition, mut known: Option<u64>
         let link = Link::open(&partition, 0, &Hello::internal("/"), None);
         loop {
             let end = Instant::now() + LEASE;
-            let fetched = Update::fetch(&link, known, request::routes_after_at).await;
+            let fetched =
+                Update::fetch(&link, known, |known, key| FetchRoutes { known, key }.request())
+                    .await;
             let (update, is_supported) = match fetched {
                 Ok(update) => (update, true),
                 Err(Refusal::NotSupported) => (Update::default(), false),
@@ -163,7 +167,8 @@ async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
         let stored = match &changes {
             Some(changes) if changes.is_empty() && !is_unconfirmed => Ok(()),
             Some(changes) if may_send => {
-                let request = request::store_routes_at(changes.iter().filter_map(encode).collect());
+                let request =
+                    StoreRoutes { entries: changes.iter().filter_map(encode).collect() }.request();
                 partition.call(0, "/", request).await.flatten()
             }
             _ => Err(Refusal::NoLeader),
@@ -234,10 +239,28 @@ impl Shard {
     }
 }
 
-calls! {
-    /// Renews a lease, waits briefly for a version other than `known`, and returns
-    /// [`Update::after`].
-    async fn routes_after_at(session, known: Option<u64>, key: &str) -> Update {
+/// Renews a lease, waits briefly for a version other than `known`, and returns
+/// [`Update::after`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FetchRoutes<'a> {
+    known: Option<u64>,
+    key: &'a str,
+}
+
+impl Call for FetchRoutes<'_> {
+    const NAME: &'static str = "routes_after_at";
+    type Reply = Update;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { known, key } = self;
         let (shard, mut last) = (&session.shard, None);
         await_leadership(shard).await;
         let (mut changes, now) = (shard.routing.changes.subscribe(), Instant::now());
@@ -251,9 +274,28 @@ calls! {
         }
         Update::after(shard.lock().engine.stored_routes(), known, key, PAGE_BYTES_MAX)
     }
+}
 
-    /// Stores a shard's report, and waits until no broker routes without it.
-    async fn store_routes_at(session, entries: Vec<Account>) -> Result<(), Refusal> {
+/// Stores a shard's report, and waits until no broker routes without it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StoreRoutes {
+    entries: Vec<Account>,
+}
+
+impl Call for StoreRoutes {
+    const NAME: &'static str = "store_routes_at";
+    type Reply = Result<(), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Shard(0)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { entries } = self;
         let shard = Arc::clone(&session.shard);
         let version = || shard.lock().engine.stored_routes().version();
         if let Some(check) = shard.pushes.format_check.get().filter(|_| version() == 0) {

@@ -22,26 +22,6 @@ use std::sync::Arc;
 /// The default number of users or roles on a page.
 const COUNT_DEFAULT: usize = 100;
 
-/// Returns true for the requests that [`run`] serves.
-pub(super) fn serves(request: &Request) -> bool {
-    use Request as R;
-    matches!(
-        request,
-        R::SetUser(_)
-            | R::ShowUser { .. }
-            | R::ListUsers { .. }
-            | R::DeleteUser { .. }
-            | R::CreateToken(_)
-            | R::DeleteToken { .. }
-            | R::SetRole(_)
-            | R::ShowRole { .. }
-            | R::ListRoles { .. }
-            | R::DeleteRole { .. }
-            | R::ImportUsers { .. }
-            | R::MergeUsers { .. }
-    )
-}
-
 pub(super) async fn run(session: &mut Session, request: &Request) -> Result<Answer, Refused> {
     let users = Arc::clone(session.shard.authenticator());
     let read = || {

@@ -7,78 +7,288 @@ use super::usage::LinkUsage;
 use crate::admin::list::Item;
 use crate::admin::overview::{Find, FoundQueue, History, SortBy};
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use courant_engine::{Refusal, SessionId};
+use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 
-crate::delivery::link::calls! {
-    /// Returns a shard's part of a page.
-    pub(crate) async fn list_part_at(session, part: PartRequest) -> Result<SentPart, Refusal> {
+/// Returns a shard's part of a page.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ListPart {
+    pub(crate) part: PartRequest,
+}
+
+impl Call for ListPart {
+    const NAME: &'static str = "list_part_at";
+    type Reply = Result<SentPart, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { part } = self;
         let mut page = session.list_part(&part)?;
         page.entries.retain(|entry| !matches!(entry.item, Item::Message(_) | Item::Policy(_)));
         Ok((page.entries, page.next))
     }
+}
 
-    /// Returns the queues of a shard that have one of these names.
-    pub(crate) async fn queue_entries_at(
-        session,
-        names: Vec<String>
-    ) -> Result<Vec<Entry>, Refusal> {
-        session.queue_entries(&names)
+/// Returns the queues of a shard that have one of these names.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadQueueEntries {
+    pub(crate) names: Vec<String>,
+}
+
+impl Call for ReadQueueEntries {
+    const NAME: &'static str = "queue_entries_at";
+    type Reply = Result<Vec<Entry>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
     }
 
-    /// Describes the links that these connections have to a shard.
-    pub(crate) async fn link_usage_at(session, connections: HashSet<SessionId>) -> Vec<LinkUsage> {
-        session.link_usage(&connections)
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
     }
 
-    /// Returns a shard's counters.
-    pub(crate) async fn stats_at(session) -> Result<StatsPart, Refusal> = stats_part;
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.queue_entries(&self.names)
+    }
+}
 
-    /// Returns a shard's overview and its highest queues.
-    pub(crate) async fn overview_at(
-        session,
-        sort: SortBy,
-        count: usize
-    ) -> Result<OverviewPart, Refusal> {
+/// Describes the links that these connections have to a shard.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadLinkUsage {
+    pub(crate) connections: HashSet<SessionId>,
+}
+
+impl Call for ReadLinkUsage {
+    const NAME: &'static str = "link_usage_at";
+    type Reply = Vec<LinkUsage>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.link_usage(&self.connections)
+    }
+}
+
+/// Returns a shard's counters.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadStats;
+
+impl Call for ReadStats {
+    const NAME: &'static str = "stats_at";
+    type Reply = Result<StatsPart, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.stats_part()
+    }
+}
+
+/// Returns a shard's overview and its highest queues.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadOverview {
+    pub(crate) sort: SortBy,
+    pub(crate) count: usize,
+}
+
+impl Call for ReadOverview {
+    const NAME: &'static str = "overview_at";
+    type Reply = Result<OverviewPart, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { sort, count } = self;
         let own = Box::pin(session.own_overview(sort, count)).await;
         own.and_then(|(overview, top)| session.overview_part(overview, top))
     }
+}
 
-    /// Returns the first matching queues of a shard, and the number of all its matches.
-    pub(crate) async fn find_at(
-        session,
-        search: &str,
-        sort: SortBy,
-        descending: bool,
-        count: usize
-    ) -> Result<(Vec<FoundQueue>, usize), Refusal> {
-        session.view().map(|view| view.find(&Find { search, sort, descending, skip: 0, count }))
+/// Returns the first matching queues of a shard, and the number of all its matches.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FindQueues<'a> {
+    pub(crate) search: &'a str,
+    pub(crate) sort: SortBy,
+    pub(crate) descending: bool,
+    pub(crate) count: usize,
+}
+
+impl Call for FindQueues<'_> {
+    const NAME: &'static str = "find_at";
+    type Reply = Result<(Vec<FoundQueue>, usize), Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
     }
 
-    /// Returns the acks, the failed attempts and the redeliveries per minute of a shard's queues.
-    pub(crate) async fn outcomes_at(session) -> Result<[u64; 3], Refusal> {
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        let Self { search, sort, descending, count } = self;
+        session.view().map(|view| view.find(&Find { search, sort, descending, skip: 0, count }))
+    }
+}
+
+/// Returns the acks, the failed attempts and the redeliveries per minute of a shard's queues.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CountOutcomes;
+
+impl Call for CountOutcomes {
+    const NAME: &'static str = "outcomes_at";
+    type Reply = Result<[u64; 3], Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
         Ok(session.view()?.rows().map(|row| row.recent()).fold([0; 3], |sums, it| {
             let counts = [it.acked, it.failed, it.redelivered];
             std::array::from_fn(|at| sums[at] + counts[at] * 60_000 / it.ms.max(1))
         }))
     }
+}
 
-    /// Returns a shard's history.
-    pub(crate) async fn history_at(session) -> Result<History, Refusal> = history;
+/// Returns a shard's history.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadHistory;
 
-    /// Returns the history of a queue.
-    pub(crate) async fn queue_history_at(session, queue: &str) -> Result<History, Refusal>
-        = history_of;
+impl Call for ReadHistory {
+    const NAME: &'static str = "history_at";
+    type Reply = Result<History, Refusal>;
 
-    /// Counts the connections that each of these users has on a shard.
-    pub(crate) async fn connections_at(session, users: Vec<String>) -> Result<Vec<usize>, Refusal> {
-        session.connections_of(&users)
+    fn place(&self) -> Place<'_> {
+        Place::Each
     }
 
-    /// Returns the totals of a shard's queues.
-    pub(crate) async fn totals_at(session) -> Result<StoredTotals, Refusal> = stored_totals;
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
 
-    /// Closes a connection whose home is a shard.
-    pub(crate) async fn close_connection_at(session, id: &str) -> Result<bool, Refusal>
-        = close_connection;
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.history()
+    }
+}
+
+/// Returns the history of a queue.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadQueueHistory<'a> {
+    pub(crate) queue: &'a str,
+}
+
+impl Call for ReadQueueHistory<'_> {
+    const NAME: &'static str = "queue_history_at";
+    type Reply = Result<History, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.history_of(self.queue)
+    }
+}
+
+/// Counts the connections that each of these users has on a shard.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CountConnections {
+    pub(crate) users: Vec<String>,
+}
+
+impl Call for CountConnections {
+    const NAME: &'static str = "connections_at";
+    type Reply = Result<Vec<usize>, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.connections_of(&self.users)
+    }
+}
+
+/// Returns the totals of a shard's queues.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadTotals;
+
+impl Call for ReadTotals {
+    const NAME: &'static str = "totals_at";
+    type Reply = Result<StoredTotals, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.stored_totals()
+    }
+}
+
+/// Closes a connection whose home is a shard.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CloseConnection<'a> {
+    pub(crate) id: &'a str,
+}
+
+impl Call for CloseConnection<'_> {
+    const NAME: &'static str = "close_connection_at";
+    type Reply = Result<bool, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut Session) -> Self::Reply {
+        session.close_connection(self.id)
+    }
 }

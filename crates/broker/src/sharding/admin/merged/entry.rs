@@ -1,13 +1,14 @@
 //! The items of a list, together with the details that only their shard knows.
 
 use super::Merged;
-use super::calls::request;
 use crate::admin::connections::{ChannelReport, Listening};
 use crate::admin::list::{Item, Page};
 use crate::admin::overview::View;
 use crate::error::Refused;
 use crate::jobs::sample::Rates;
 use crate::session::Session;
+use crate::session::call::Call as _;
+use crate::sharding::admin::merged::calls::ReadQueueEntries;
 use courant_engine::collections::OrderBy as _;
 use courant_engine::exchange::Target;
 use courant_engine::partition::ShardSet;
@@ -124,7 +125,9 @@ impl Session {
         let mut details = Details::default();
         match &item {
             Item::Queue(name, _) => {
-                let found = self.queue_entries_at(self.owner(name), vec![name.clone()]).await;
+                let found = self
+                    .call_on(self.owner(name), ReadQueueEntries { names: vec![name.clone()] })
+                    .await;
                 let found = found.flatten().and_then(|mut it| it.pop().ok_or(Refusal::NoSuchQueue));
                 return found.map_err(|refusal| Refused::about(refusal, name));
             }
@@ -147,7 +150,7 @@ impl Session {
         }
         let order: HashMap<_, _> = names.iter().cloned().zip(0_usize..).collect();
         let shards = names.iter().map(|name| self.owner(name)).collect::<ShardSet>();
-        let others = self.gather_from(shards, request::queue_entries_at(names)).await;
+        let others = self.gather_from(shards, ReadQueueEntries { names }.request()).await;
         Ok(Merged::of_checked(None, others).map(|parts| {
             let others = parts.into_iter().flat_map(|(_, sent)| sent);
             let mut all: Vec<_> = own.into_iter().chain(others).collect();

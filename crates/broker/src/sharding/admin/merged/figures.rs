@@ -1,13 +1,20 @@
 //! Adds up the counters, overviews and histories of all shards.
 
 use super::Merged;
-use super::calls::request;
 use crate::admin::overview::{
     Find, FoundQueue, History, Memory, Overview, PROBLEMS, STUCK_MAX, SortBy, Stuck, Volume,
 };
 use crate::delivery::link::Request;
 use crate::error::Refused;
 use crate::session::Session;
+use crate::session::call::Call as _;
+use crate::sharding::admin::merged::calls::CountConnections;
+use crate::sharding::admin::merged::calls::FindQueues;
+use crate::sharding::admin::merged::calls::ReadHistory;
+use crate::sharding::admin::merged::calls::ReadOverview;
+use crate::sharding::admin::merged::calls::ReadQueueHistory;
+use crate::sharding::admin::merged::calls::ReadStats;
+use crate::sharding::admin::merged::calls::ReadTotals;
 use crate::sharding::partition::Boxed;
 use crate::stats::StatsSnapshot;
 use courant_engine::Refusal;
@@ -74,7 +81,7 @@ impl Session {
 
     fn stats_of_shards(&self) -> Boxed<'_, Result<Merged<StatsSnapshot>, Refusal>> {
         Box::pin(async move {
-            Ok(self.merge(self.stats_part()?, request::stats_at()).await.map(|parts| {
+            Ok(self.merge(self.stats_part()?, ReadStats.request()).await.map(|parts| {
                 let (mut sums, mut processes) = (StatsSnapshot::default(), HashSet::new());
                 for (_, (mut stats, process)) in parts {
                     if !processes.insert(process) {
@@ -105,12 +112,13 @@ impl Session {
             return Ok(Merged::whole((overview, top)));
         }
         let own = self.overview_part(overview, top).map_err(about)?;
-        let mut merged = self.merge(own, request::overview_at(sort, count)).await.map(|parts| {
-            let (overview, mut top) = sum_overviews(parts);
-            sort_queues(&mut top, sort, sort != SortBy::Name);
-            top.truncate(count);
-            (Overview { now_ms: self.now().wall().0, ..overview }, top)
-        });
+        let mut merged =
+            self.merge(own, ReadOverview { sort, count }.request()).await.map(|parts| {
+                let (overview, mut top) = sum_overviews(parts);
+                sort_queues(&mut top, sort, sort != SortBy::Name);
+                top.truncate(count);
+                (Overview { now_ms: self.now().wall().0, ..overview }, top)
+            });
         if !merged.missing.is_empty() {
             merged.value.0.problems.push(INCOMPLETE);
         }
@@ -156,7 +164,9 @@ impl Session {
         // Any shard may have all queues up to the end of the page.
         let count = find.skip.saturating_add(find.count);
         let own = view.find(&Find { skip: 0, count, ..*find });
-        let request = request::find_at(find.search, find.sort, find.descending, count);
+        let request =
+            FindQueues { search: find.search, sort: find.sort, descending: find.descending, count }
+                .request();
         Ok(self.merge(own, request).await.map(|parts| {
             let total = parts.iter().map(|(_, (_, total))| total).sum();
             let mut all: Vec<_> = parts.into_iter().flat_map(|(_, (found, _))| found).collect();
@@ -169,7 +179,7 @@ impl Session {
     /// of its leader.
     pub async fn merged_history(&self) -> Result<Merged<History>, Refusal> {
         let mut sums = self.history()?;
-        Ok(Merged::of_checked(None, self.gather(request::history_at()).await).map(|parts| {
+        Ok(Merged::of_checked(None, self.gather(ReadHistory.request()).await).map(|parts| {
             // The latest points of all shards are less than one step apart.
             for (_, history) in parts {
                 sums.end_ms = sums.end_ms.max(history.end_ms);
@@ -185,7 +195,7 @@ impl Session {
 
     /// Like [`Self::history_of`], for a queue on any shard.
     pub async fn queue_history(&mut self, queue: &str) -> Result<History, Refusal> {
-        self.queue_history_at(self.owner(queue), queue).await?
+        self.call(ReadQueueHistory { queue }).await?
     }
 
     /// Returns the number of connections of each of these users, in all namespaces. Requires the
@@ -195,7 +205,7 @@ impl Session {
         users: Vec<String>,
     ) -> Result<Merged<Vec<usize>>, Refusal> {
         let mut sums = self.connections_of(&users)?;
-        Ok(Merged::of_checked(None, self.gather(request::connections_at(users)).await).map(
+        Ok(Merged::of_checked(None, self.gather(CountConnections { users }.request()).await).map(
             |parts| {
                 for (_, counts) in parts {
                     sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
@@ -213,7 +223,7 @@ impl Session {
 
     /// Returns the totals of all queues. Requires the inspect permission for everything.
     pub async fn merged_totals(&self) -> Result<Merged<StoredTotals>, Refusal> {
-        Ok(self.merge(self.stored_totals()?, request::totals_at()).await.map(|parts| {
+        Ok(self.merge(self.stored_totals()?, ReadTotals.request()).await.map(|parts| {
             StoredTotals {
                 messages: parts.iter().map(|(_, it)| it.messages).sum(),
                 bytes: parts.iter().map(|(_, it)| it.bytes).sum(),

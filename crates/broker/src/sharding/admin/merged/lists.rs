@@ -3,7 +3,6 @@
 //! Lists that are sorted by name keep that order. Connections, subscriptions and workers are listed
 //! shard by shard. No page reads more than two pages from each shard.
 
-use super::calls::request;
 use super::entry::{Entry, EntryPage};
 use super::position::{Position, split};
 use super::{Merged, merge_by_name};
@@ -11,6 +10,8 @@ use crate::admin::list::{Collection, Item, ListRequest, Page, binding_page, read
 use crate::admin::request::Resource;
 use crate::error::Refused;
 use crate::session::Session;
+use crate::session::call::Call as _;
+use crate::sharding::admin::merged::calls::ListPart;
 use crate::sharding::partition::Boxed;
 use courant_engine::partition::ShardSet;
 use courant_engine::{BindTo, BindingPlace, Refusal, internal};
@@ -226,14 +227,14 @@ impl Session {
         if let Some(queue) = &part.of_queue {
             // As in any request about one name, the session's own link reports a denial.
             let owner = self.owner(queue);
-            let sent = self.list_part_at(owner, part.clone()).await??;
+            let sent = self.call_on(owner, ListPart { part: part.clone() }).await??;
             return Ok(Merged::whole(vec![(owner, received(sent))]));
         }
         let own = match shards.has(self.here()).then(|| self.list_part(part)) {
             Some(Err(refusal)) if refusal != Refusal::NoSuchExchange => return Err(refusal),
             own => own.map(|page| (self.here(), page)),
         };
-        let others = self.gather_from(shards, request::list_part_at(part.clone())).await;
+        let others = self.gather_from(shards, ListPart { part: part.clone() }.request()).await;
         let others = others.into_iter().map(|(shard, it)| (shard, it.map(|it| it.map(received))));
         let mut pages = Merged::whole(Vec::new());
         let owner = part.of_exchange.as_ref().map(|it| self.owner(it));

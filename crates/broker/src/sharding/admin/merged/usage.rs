@@ -1,11 +1,12 @@
 //! Presents a client's session and its links on other shards as one connection.
 
 use super::Merged;
-use super::calls::request;
 use super::entry::{Entry, EntryPage};
 use crate::admin::connections::{ChannelReport, Listening, SessionReport};
 use crate::admin::list::Item;
 use crate::session::Session;
+use crate::session::call::Call as _;
+use crate::sharding::admin::merged::calls::ReadLinkUsage;
 use courant_engine::SessionId;
 use courant_engine::partition::ShardSet;
 use serde::{Deserialize, Serialize};
@@ -92,7 +93,7 @@ impl Session {
         let connections: HashSet<_> = reports.keys().copied().collect();
         let own = (self.here(), self.link_usage(&connections));
         let shards = ShardSet(self.shards().0 & !page.missing.0);
-        let others = self.gather_from(shards, request::link_usage_at(connections)).await;
+        let others = self.gather_from(shards, ReadLinkUsage { connections }.request()).await;
         let parts = Merged::of(Some(own), others);
         for usage in parts.value.iter().flat_map(|(_, links)| links) {
             if let Some((report, channels)) = reports.get_mut(&usage.connection) {

@@ -1,0 +1,49 @@
+//! A call is an operation that can run on another shard or node.
+//!
+//! Its struct has the arguments, and its [`Call`] states where it runs, what a leader change does
+//! to it, and what it does. `cluster/link/registry.rs` lists all calls, and each has a fixture in
+//! `tests/links`.
+
+use super::Session;
+use crate::delivery::link::{Reply, Request};
+pub(crate) use courant_wire::admin::Repeat;
+use serde::Serialize;
+
+/// The shard that a call runs on.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Place<'a> {
+    /// The shard that owns this name.
+    OwnerOf(&'a str),
+    /// The shard with this number.
+    Shard(u16),
+    /// The shard that lists the session's connection. For a home, that is shard 0.
+    Connection,
+    /// Every shard has its own part. The caller chooses shards with `call_on` or `gather`, and
+    /// otherwise gets the part of its own broker.
+    Each,
+}
+
+/// An operation on one shard. The order and the types of the struct's fields are part of the
+/// protocol between nodes.
+pub(crate) trait Call: Serialize + Send + Sized {
+    /// The name in that protocol, which must never change.
+    const NAME: &'static str;
+    type Reply: Reply;
+
+    fn place(&self) -> Place<'_>;
+
+    /// Returns what a new leader does if the previous one may have run this call.
+    fn repeat(&self) -> Repeat;
+
+    fn run(self, session: &mut Session) -> impl Future<Output = Self::Reply> + Send;
+
+    /// Runs a call that has arrived on a link, in case its reply has to carry more.
+    fn run_for_link(self, session: &mut Session) -> impl Future<Output = Self::Reply> + Send {
+        self.run(session)
+    }
+
+    /// Encodes the call for a link.
+    fn request(&self) -> Request<Self::Reply> {
+        Request::new(Self::NAME, self)
+    }
+}
