@@ -120,17 +120,17 @@ pub use platform::tasks;
 pub use schedule::calendar::Calendar;
 pub use schedule::{Missed, ScheduleChange, ScheduleMessage, ScheduleReport};
 pub use session::Session;
-#[doc(hidden)]
-pub use session::backpressure::FULL_QUEUE_WAIT;
-pub use session::claim::Claimed;
 pub use session::embedded::{Delivered, EmbeddedSession, Subscription};
 #[doc(hidden)]
-pub use session::output::Confirms;
-pub use session::publish::{Backpressure, DestinationId, Outgoing, Published};
+pub use session::local::backpressure::FULL_QUEUE_WAIT;
+pub use session::local::claim::Claimed;
 #[doc(hidden)]
-pub use session::publish_mode as mode;
-pub use session::subscribe::Subscribed;
-pub use session::transaction::{Targets, TransactionError};
+pub use session::local::output::Confirms;
+pub use session::local::publish::{Backpressure, DestinationId, Outgoing, Published};
+#[doc(hidden)]
+pub use session::local::publish_mode as mode;
+pub use session::local::subscribe::Subscribed;
+pub use session::local::transaction::{Targets, TransactionError};
 pub use sharding::admin::lookups::Routed;
 pub use sharding::admin::merged::{Details, Entry, EntryPage, Merged, QueueActivity, StoredTotals};
 pub use stats::alarm::Alarm;

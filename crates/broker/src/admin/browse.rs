@@ -6,6 +6,7 @@ use crate::message::envelope;
 use crate::platform::tasks;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use crate::shard::Shard;
 use crate::stats::Stats;
 use courant_engine::{Cause, Header, Leaving, MessageId, MessageState, Properties, Refusal, Seen};
@@ -106,7 +107,7 @@ impl Session {
         after: Option<MessageId>,
         count: usize,
     ) -> Result<(Vec<BrowsedMessage>, bool), Refusal> {
-        self.call(Browse { queue, after, count }).await?
+        self.router.call(Browse { queue, after, count }).await?
     }
 
     /// Returns when each of the browsed messages entered its queue, in milliseconds since 1970.
@@ -115,6 +116,25 @@ impl Session {
     /// removed since. For other queues it is an estimate, which understates a message's age by at
     /// most a sixteenth.
     pub async fn arrival_times(&self, messages: &[BrowsedMessage]) -> Vec<Option<u64>> {
+        self.local().arrival_times(messages).await
+    }
+
+    /// Permanently removes messages that no consumer holds. Returns one result per message, in
+    /// order. The removals are on disk when the next [`Session::sync_settles`] returns.
+    pub async fn cancel_messages(
+        &mut self,
+        queue: &str,
+        messages: &[MessageId],
+    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        self.router.call(CancelMessages { queue, messages: messages.to_vec() }).await?
+    }
+}
+
+impl ShardSession {
+    /// Returns when each of the browsed messages entered its queue, in milliseconds since 1970. For
+    /// a durable queue the time is read from the WAL, and is `None` if the message has been removed
+    /// since.
+    pub(crate) async fn arrival_times(&self, messages: &[BrowsedMessage]) -> Vec<Option<u64>> {
         let mut memory = self.outbox.reservation();
         memory.set(messages.iter().map(|message| message.body.len()).sum());
         let durable = messages.iter().filter(|message| message.arrival == Arrival::Logged);
@@ -197,16 +217,6 @@ impl Session {
         part.await
     }
 
-    /// Permanently removes messages that no consumer holds. Returns one result per message, in
-    /// order. The removals are on disk when the next [`Session::sync_settles`] returns.
-    pub async fn cancel_messages(
-        &mut self,
-        queue: &str,
-        messages: &[MessageId],
-    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        self.call(CancelMessages { queue, messages: messages.to_vec() }).await?
-    }
-
     pub(crate) async fn take_to_move(
         &mut self,
         queue: &str,
@@ -258,7 +268,7 @@ impl Call for Browse<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, after, count } = self;
         let after = after.map_or(0, |id| id.seq);
         let (mut messages, next) = session.browse_more(queue, after, count, false).await?;
@@ -274,7 +284,7 @@ impl Call for Browse<'_> {
     }
 
     /// Adds the arrival times, which only this shard can read.
-    async fn run_for_link(self, session: &mut Session) -> Self::Reply {
+    async fn run_for_link(self, session: &mut ShardSession) -> Self::Reply {
         let (mut messages, has_more) = self.run(session).await?;
         let times = session.arrival_times(&messages).await;
         for (message, time_ms) in messages.iter_mut().zip(times) {
@@ -303,7 +313,7 @@ impl Call for CancelMessages<'_> {
         Repeat::Fail
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, messages } = self;
         let mut results = Vec::with_capacity(messages.len());
         for id in messages {
@@ -322,7 +332,7 @@ impl Call for CancelMessages<'_> {
     }
 
     /// Waits for the disk too, so that the other end has nothing left to wait for.
-    async fn run_for_link(self, session: &mut Session) -> Self::Reply {
+    async fn run_for_link(self, session: &mut ShardSession) -> Self::Reply {
         let results = self.run(session).await?;
         session.sync_settles().await.map(|()| results)
     }

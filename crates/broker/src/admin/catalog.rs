@@ -4,6 +4,7 @@
 
 use crate::jobs::report::WorkerReport;
 use crate::session::Session;
+use crate::session::local::ShardSession;
 use crate::stats::StatsSnapshot;
 use courant_engine::{
     BindTo, BindingPlace, Engine, ListedBinding, ListedExchange, ListedQueue, Name, Operation,
@@ -17,17 +18,74 @@ impl Session {
     /// Lists the queues whose names follow `after`, sorted by name. Returns at most `count`, and
     /// never more than 1,000.
     pub fn queues(&self, after: Option<&str>, count: usize) -> Result<Part<ListedQueue>, Refusal> {
-        self.by_name(after, count, |engine, after, count| engine.list_queues(self.id, after, count))
+        self.local().queues(after, count)
     }
 
     /// Lists the namespaces that the user can access, paginated like [`Session::queues`].
     pub fn namespaces(&self, after: Option<&str>, count: usize) -> Result<Part<()>, Refusal> {
-        self.shard.lock().engine.list_namespaces(self.id, after, count)
+        self.local().namespaces(after, count)
     }
 
     /// Lists bindings by exchange name, paginated like [`Session::queues`]. `of` restricts the list
     /// to one queue or exchange.
     pub fn bindings(
+        &self,
+        of: Option<BindTo<'_>>,
+        after: Option<&BindingPlace>,
+        count: usize,
+    ) -> Result<(Vec<ListedBinding>, Option<BindingPlace>), Refusal> {
+        self.local().bindings(of, after, count)
+    }
+
+    /// Lists exchanges and topics, paginated like [`Session::queues`].
+    pub fn exchanges(
+        &self,
+        after: Option<&str>,
+        count: usize,
+    ) -> Result<Part<ListedExchange>, Refusal> {
+        self.local().exchanges(after, count)
+    }
+
+    /// Returns one exchange or topic in the same form as [`Session::exchanges`].
+    pub fn exchange(&self, name: &str) -> Result<ListedExchange, Refusal> {
+        self.local().exchange(name)
+    }
+
+    /// Lists the background operations on the queues that the session may inspect, sorted by ID and
+    /// paginated like [`Session::queues`]. Also returns the `after` value for the next page.
+    pub fn workers(
+        &self,
+        after: Option<u32>,
+        count: usize,
+    ) -> Result<(Vec<WorkerReport>, Option<u32>), Refusal> {
+        self.local().workers(after, count)
+    }
+
+    /// Returns the broker's counters. Requires the inspect permission for the whole namespace.
+    pub fn stats(&self) -> Result<StatsSnapshot, Refusal> {
+        self.local().stats()
+    }
+}
+
+impl ShardSession {
+    /// Lists the queues whose names follow `after`, sorted by name.
+    pub(crate) fn queues(
+        &self,
+        after: Option<&str>,
+        count: usize,
+    ) -> Result<Part<ListedQueue>, Refusal> {
+        self.by_name(after, count, |engine, after, count| engine.list_queues(self.id, after, count))
+    }
+
+    pub(crate) fn namespaces(
+        &self,
+        after: Option<&str>,
+        count: usize,
+    ) -> Result<Part<()>, Refusal> {
+        self.shard.lock().engine.list_namespaces(self.id, after, count)
+    }
+
+    pub(crate) fn bindings(
         &self,
         of: Option<BindTo<'_>>,
         after: Option<&BindingPlace>,
@@ -53,8 +111,7 @@ impl Session {
         })
     }
 
-    /// Lists exchanges and topics, paginated like [`Session::queues`].
-    pub fn exchanges(
+    pub(crate) fn exchanges(
         &self,
         after: Option<&str>,
         count: usize,
@@ -65,14 +122,11 @@ impl Session {
         self.by_name(after, count, list)
     }
 
-    /// Returns one exchange or topic in the same form as [`Session::exchanges`].
-    pub fn exchange(&self, name: &str) -> Result<ListedExchange, Refusal> {
+    pub(crate) fn exchange(&self, name: &str) -> Result<ListedExchange, Refusal> {
         self.shard.lock().engine.list_exchange(self.id, name)
     }
 
-    /// Lists the background operations on the queues that the session may inspect, sorted by ID and
-    /// paginated like [`Session::queues`]. Also returns the `after` value for the next page.
-    pub fn workers(
+    pub(crate) fn workers(
         &self,
         after: Option<u32>,
         count: usize,
@@ -93,8 +147,8 @@ impl Session {
         Ok((found, last.filter(|_| is_cut)))
     }
 
-    /// Returns the broker's counters. Requires the inspect permission for the whole namespace.
-    pub fn stats(&self) -> Result<StatsSnapshot, Refusal> {
+    /// Returns the broker's counters.
+    pub(crate) fn stats(&self) -> Result<StatsSnapshot, Refusal> {
         self.shard.lock().engine.allow_all(self.id, Operation::Inspect)?;
         Ok(self.shard.stats.snapshot())
     }

@@ -11,6 +11,7 @@ use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Tag;
 use crate::jobs::report::Word;
 use crate::session::Session;
+use crate::session::local::ShardSession;
 use crate::shard::state::State;
 use crate::sharding::admin::merged::calls::CloseConnection;
 use courant_engine::collections::OrderBy as _;
@@ -140,6 +141,59 @@ fn parse_id(id: &str) -> Option<(u16, SessionId)> {
 }
 
 impl Session {
+    /// Lists the connections whose slots follow `after`. Returns at most `count`, and never more
+    /// than 1,000.
+    ///
+    /// Connections other than this one are included only with the inspect permission for the whole
+    /// namespace.
+    pub fn sessions(
+        &self,
+        after: Option<u32>,
+        count: usize,
+    ) -> Result<(Vec<SessionReport>, Option<u32>), Refusal> {
+        self.local().sessions(after, count)
+    }
+
+    /// Lists the open channels of a connection, in the order of their numbers.
+    ///
+    /// The list is empty for protocols without channels, and for a connection that
+    /// [`Session::sessions`] does not return.
+    pub fn channels(&self, connection: SessionId) -> Vec<ChannelReport> {
+        self.local().channels(connection)
+    }
+
+    /// Like [`Self::close_connection`], for a connection whose home is any shard.
+    pub async fn close_any_connection(&mut self, id: &str) -> Result<bool, Refusal> {
+        self.local().shard.lock().engine.allow_all(self.local().id, Operation::Configure)?;
+        let home = parse_id(id).map(|(home, _)| home).filter(|home| self.shards().has(*home));
+        self.router.call_on(home.unwrap_or(self.here()), CloseConnection { id }).await?
+    }
+
+    /// Closes the connection whose ID is `id`, as the lists print it (`SLOT.GENERATION`). Returns
+    /// false if this namespace has no such connection on the session's own shard.
+    ///
+    /// Requires the configure permission for the whole namespace. The connection ends shortly after
+    /// the call. Its unacked messages are requeued and its exclusive queues are deleted.
+    pub fn close_connection(&self, id: &str) -> Result<bool, Refusal> {
+        self.local().close_connection(id)
+    }
+
+    /// Lists the subscriptions that follow `after`. Returns at most `count`, and never more than
+    /// 1,000.
+    ///
+    /// The list has the session's own subscriptions and those to resources that it may inspect.
+    /// `of` restricts it to one queue or exchange.
+    pub fn subscriptions(
+        &self,
+        of: Option<BindTo<'_>>,
+        after: Option<SubscriptionPlace>,
+        count: usize,
+    ) -> Result<(Vec<SubscriptionReport>, Option<SubscriptionPlace>), Refusal> {
+        self.local().subscriptions(of, after, count)
+    }
+}
+
+impl ShardSession {
     /// Returns the listed ID of the connection that a session of this shard works for. With one
     /// shard, this is `id` itself.
     pub(crate) fn connection_id(&self, state: &State, id: SessionId) -> SessionId {
@@ -152,12 +206,8 @@ impl Session {
         }
     }
 
-    /// Lists the connections whose slots follow `after`. Returns at most `count`, and never more
-    /// than 1,000.
-    ///
-    /// Connections other than this one are included only with the inspect permission for the whole
-    /// namespace.
-    pub fn sessions(
+    /// Lists the connections whose slots follow `after`.
+    pub(crate) fn sessions(
         &self,
         after: Option<u32>,
         count: usize,
@@ -184,10 +234,7 @@ impl Session {
     }
 
     /// Lists the open channels of a connection, in the order of their numbers.
-    ///
-    /// The list is empty for protocols without channels, and for a connection that
-    /// [`Session::sessions`] does not return.
-    pub fn channels(&self, connection: SessionId) -> Vec<ChannelReport> {
+    pub(crate) fn channels(&self, connection: SessionId) -> Vec<ChannelReport> {
         let state = self.shard.lock();
         let listed = state.engine.list_channels(self.id, connection).into_iter();
         let reports = listed.filter_map(|listed| {
@@ -207,19 +254,8 @@ impl Session {
         reports
     }
 
-    /// Like [`Self::close_connection`], for a connection whose home is any shard.
-    pub async fn close_any_connection(&mut self, id: &str) -> Result<bool, Refusal> {
-        self.shard.lock().engine.allow_all(self.id, Operation::Configure)?;
-        let home = parse_id(id).map(|(home, _)| home).filter(|home| self.shards().has(*home));
-        self.call_on(home.unwrap_or(self.here()), CloseConnection { id }).await?
-    }
-
-    /// Closes the connection whose ID is `id`, as the lists print it (`SLOT.GENERATION`). Returns
-    /// false if this namespace has no such connection on the session's own shard.
-    ///
-    /// Requires the configure permission for the whole namespace. The connection ends shortly after
-    /// the call. Its unacked messages are requeued and its exclusive queues are deleted.
-    pub fn close_connection(&self, id: &str) -> Result<bool, Refusal> {
+    /// Closes the connection whose ID is `id`, as the lists print it (`SLOT.GENERATION`).
+    pub(crate) fn close_connection(&self, id: &str) -> Result<bool, Refusal> {
         let mut state = self.shard.lock_intact()?;
         state.engine.allow_all(self.id, Operation::Configure)?;
         let Some(named) = parse_id(id).filter(|it| it.0 == self.here()) else { return Ok(false) };
@@ -256,12 +292,8 @@ impl Session {
         Ok(true)
     }
 
-    /// Lists the subscriptions that follow `after`. Returns at most `count`, and never more than
-    /// 1,000.
-    ///
-    /// The list has the session's own subscriptions and those to resources that it may inspect.
-    /// `of` restricts it to one queue or exchange.
-    pub fn subscriptions(
+    /// Lists the subscriptions that follow `after`.
+    pub(crate) fn subscriptions(
         &self,
         of: Option<BindTo<'_>>,
         after: Option<SubscriptionPlace>,

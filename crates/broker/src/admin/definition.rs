@@ -1,6 +1,7 @@
 //! Policies, the AMQP options of exchanges, and bindings that differ only in their labels.
 
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -21,53 +22,22 @@ const PAGE_MAX: usize = 100;
 pub(crate) type Binding<'a, 'r> = (Resource<'a>, Resource<'a>, &'r BindingRule<'a>);
 
 impl Session {
-    /// Sets a policy on this shard only.
-    pub(crate) async fn set_local_policy(&mut self, rule: PolicyRule) -> Result<(), Refused> {
-        let (id, rule) = (self.id, Arc::new(rule));
-        let invalid = |refusal, problem| Refused {
-            refusal,
-            sentence: format!("cannot set policy \"{}\": {problem}", rule.name),
-        };
-        let admitted = self.shard.lock().engine.admit_policy(id, &rule);
-        match admitted {
-            Err(refusal @ Refusal::NamespaceQuota) => {
-                let problem = format!(
-                    "the namespace has reached its limit of {POLICIES_MAX} policies, or of {} MiB \
-                     for their compiled patterns. Delete a policy first",
-                    POLICIES_COMPILED_BYTES_MAX >> 20
-                );
-                return Err(invalid(refusal, problem));
-            }
-            Err(Refusal::CrossShard) => return Err(Refused::distant_policy(&rule.name)),
-            admitted => admitted.map_err(|it| self.explained(it, &rule.name))?,
-        };
-        rule.check().map_err(|problem| invalid(Refusal::BadPolicy, problem))?;
-        let written =
-            self.write_records(|engine, _| Ok(vec![engine.admit_policy(id, &rule)?])).await;
-        written.map(drop).map_err(|refusal| self.explained(refusal, &rule.name))
-    }
-
     /// Lists the policies by name, and then the operator policies. This needs the inspect
     /// permission for every name in the namespace.
     pub fn policies(&self) -> Result<Vec<Arc<PolicyRule>>, Refused> {
-        let listed = self.shard.lock().engine.list_policies(self.id);
-        listed.map_err(|refusal| self.explained(refusal, "policies"))
+        let listed = self.local().shard.lock().engine.list_policies(self.local().id);
+        listed.map_err(|refusal| self.local().explained(refusal, "policies"))
     }
 
     /// Returns one page of [`Self::policies`]. Like every list, it omits what the user may not
     /// inspect.
     pub fn policy_page(&self, after: Option<&str>, count: usize) -> Page {
-        let place = |rule: &PolicyRule| format!("{}{}", u8::from(rule.is_operator), rule.name);
-        let mut rules = self.shard.lock().engine.list_policies(self.id).unwrap_or_default();
-        rules.retain(|rule| after.is_none_or(|after| *place(rule) > *after));
-        let count = count.clamp(1, PAGE_MAX);
-        let next = rules.get(count - 1).filter(|_| rules.len() > count).map(|last| place(last));
-        Page { items: rules.into_iter().take(count).map(Item::Policy).collect(), next }
+        self.local().policy_page(after, count)
     }
 
     /// Returns true if an exchange exists, regardless of permissions.
     pub fn has_exchange(&self, name: &str) -> bool {
-        self.shard.lock().engine.has_exchange(self.id, name)
+        self.local().has_exchange(name)
     }
 
     /// Creates an exchange with AMQP options, or verifies that it exists with the same `options`.
@@ -78,56 +48,16 @@ impl Session {
         options: ExchangeOptions<'_>,
         extras: &ExchangeExtras,
     ) -> Result<bool, Refused> {
-        let declared =
-            self.call_retrying(DeclareExchangeWith { name, options, extras: extras.clone() }).await;
+        let declared = self
+            .router
+            .call_retrying(DeclareExchangeWith { name, options, extras: extras.clone() })
+            .await;
         declared.map_err(|refusal| Refused::about(refusal, name))?
-    }
-
-    pub(crate) async fn write_exchange(
-        &mut self,
-        name: &str,
-        mut options: ExchangeOptions<'_>,
-        extras: &ExchangeExtras,
-    ) -> Result<bool, Refusal> {
-        let (id, mut extras) = (self.id, extras.clone());
-        if extras.arguments.is_some() && self.written_format_or_warn(name).is_err() {
-            extras.arguments = None;
-        }
-        self.shard.start_routing_table().await?;
-        // An exchange of another shard has no ID here, so its name is stored instead.
-        if let Some(alternate) = options.alternate.filter(|it| !self.is_own(it)) {
-            let request = Topology::DeclareExchange(name, options);
-            self.shard.lock().engine.permit_change(id, &request)?;
-            let old = self.shard.lock().engine.probe_exchange(id, name).map(|it| it.0.alternate);
-            (extras.alternate, options.alternate) = (Name::new(alternate.as_bytes()).ok(), None);
-            let is_same = old.as_ref().is_ok_and(|it| *it == extras.alternate);
-            if !is_same && !Box::pin(self.has_source(alternate)).await {
-                return Err(Refusal::NoSuchExchange);
-            } else if !is_same && old.is_ok() {
-                return Err(Refusal::DeclaredOtherwise);
-            }
-        }
-        let may_end = options.auto_delete && self.shard.has_other_shards();
-        loop {
-            let written = self.write_records(|engine, effects| {
-                engine.admit_exchange(id, (name, options, &extras), effects)
-            });
-            let is_new = written.await?;
-            if is_new {
-                self.restore_subscribers(name).await?;
-            }
-            // After the loss of a node, this takes seconds, in which the last binding can end.
-            self.report_routes().await?;
-            if is_new || !may_end || self.try_defer_deletion(name).await? {
-                return Ok(is_new);
-            }
-        }
     }
 
     /// Returns the labels of a binding. A binding that was made without one has none.
     pub fn binding_labels(&self, (from, to, rule): Binding<'_, '_>) -> Option<Vec<Arc<[u8]>>> {
-        let key = rule.key().ok()?;
-        self.shard.lock().engine.binding_labels(self.id, (from.name(), to.bind_to(), &key))
+        self.local().binding_labels((from, to, rule))
     }
 
     /// Creates a binding with a label. The binding lasts until all of its labels are unbound.
@@ -177,7 +107,7 @@ impl Session {
         (from, to, rule): Binding<'_, '_>,
     ) -> Result<Option<Vec<Arc<[u8]>>>, Refused> {
         let Ok(key) = rule.key() else { return Ok(None) };
-        let labels = self.call(ReadLabels {
+        let labels = self.router.call(ReadLabels {
             exchange: from.name(),
             to: to.bind_to(),
             key: Bytes::new(&key),
@@ -193,9 +123,106 @@ impl Session {
     ) -> Result<(), Refused> {
         let key = rule.key()?;
         let (key, label) = (Bytes::new(&key), Bytes::new(label));
+        let written = self.router.call(WriteLabel {
+            exchange: from.name(),
+            to: to.bind_to(),
+            key,
+            label,
+            is_added,
+        });
+        written.await.flatten().map_err(|refusal| self.local().explained(refusal, to.name()))
+    }
+}
+
+impl ShardSession {
+    /// Sets a policy on this shard only.
+    pub(crate) async fn set_local_policy(&mut self, rule: PolicyRule) -> Result<(), Refused> {
+        let (id, rule) = (self.id, Arc::new(rule));
+        let invalid = |refusal, problem| Refused {
+            refusal,
+            sentence: format!("cannot set policy \"{}\": {problem}", rule.name),
+        };
+        let admitted = self.shard.lock().engine.admit_policy(id, &rule);
+        match admitted {
+            Err(refusal @ Refusal::NamespaceQuota) => {
+                let problem = format!(
+                    "the namespace has reached its limit of {POLICIES_MAX} policies, or of {} MiB \
+                     for their compiled patterns. Delete a policy first",
+                    POLICIES_COMPILED_BYTES_MAX >> 20
+                );
+                return Err(invalid(refusal, problem));
+            }
+            Err(Refusal::CrossShard) => return Err(Refused::distant_policy(&rule.name)),
+            admitted => admitted.map_err(|it| self.explained(it, &rule.name))?,
+        };
+        rule.check().map_err(|problem| invalid(Refusal::BadPolicy, problem))?;
         let written =
-            self.call(WriteLabel { exchange: from.name(), to: to.bind_to(), key, label, is_added });
-        written.await.flatten().map_err(|refusal| self.explained(refusal, to.name()))
+            self.write_records(|engine, _| Ok(vec![engine.admit_policy(id, &rule)?])).await;
+        written.map(drop).map_err(|refusal| self.explained(refusal, &rule.name))
+    }
+
+    pub(crate) fn policy_page(&self, after: Option<&str>, count: usize) -> Page {
+        let place = |rule: &PolicyRule| format!("{}{}", u8::from(rule.is_operator), rule.name);
+        let mut rules = self.shard.lock().engine.list_policies(self.id).unwrap_or_default();
+        rules.retain(|rule| after.is_none_or(|after| *place(rule) > *after));
+        let count = count.clamp(1, PAGE_MAX);
+        let next = rules.get(count - 1).filter(|_| rules.len() > count).map(|last| place(last));
+        Page { items: rules.into_iter().take(count).map(Item::Policy).collect(), next }
+    }
+
+    /// Returns true if an exchange exists, regardless of permissions.
+    pub(crate) fn has_exchange(&self, name: &str) -> bool {
+        self.shard.lock().engine.has_exchange(self.id, name)
+    }
+
+    pub(crate) async fn write_exchange(
+        &mut self,
+        name: &str,
+        mut options: ExchangeOptions<'_>,
+        extras: &ExchangeExtras,
+    ) -> Result<bool, Refusal> {
+        let (id, mut extras) = (self.id, extras.clone());
+        if extras.arguments.is_some() && self.written_format_or_warn(name).is_err() {
+            extras.arguments = None;
+        }
+        self.shard.start_routing_table().await?;
+        // An exchange of another shard has no ID here, so its name is stored instead.
+        if let Some(alternate) = options.alternate.filter(|it| !self.is_own(it)) {
+            let request = Topology::DeclareExchange(name, options);
+            self.shard.lock().engine.permit_change(id, &request)?;
+            let old = self.shard.lock().engine.probe_exchange(id, name).map(|it| it.0.alternate);
+            (extras.alternate, options.alternate) = (Name::new(alternate.as_bytes()).ok(), None);
+            let is_same = old.as_ref().is_ok_and(|it| *it == extras.alternate);
+            if !is_same && !Box::pin(self.has_source(alternate)).await {
+                return Err(Refusal::NoSuchExchange);
+            } else if !is_same && old.is_ok() {
+                return Err(Refusal::DeclaredOtherwise);
+            }
+        }
+        let may_end = options.auto_delete && self.shard.has_other_shards();
+        loop {
+            let written = self.write_records(|engine, effects| {
+                engine.admit_exchange(id, (name, options, &extras), effects)
+            });
+            let is_new = written.await?;
+            if is_new {
+                self.restore_subscribers(name).await?;
+            }
+            // After the loss of a node, this takes seconds, in which the last binding can end.
+            self.report_routes().await?;
+            if is_new || !may_end || self.try_defer_deletion(name).await? {
+                return Ok(is_new);
+            }
+        }
+    }
+
+    /// Returns the labels of a binding.
+    pub(crate) fn binding_labels(
+        &self,
+        (from, to, rule): Binding<'_, '_>,
+    ) -> Option<Vec<Arc<[u8]>>> {
+        let key = rule.key().ok()?;
+        self.shard.lock().engine.binding_labels(self.id, (from.name(), to.bind_to(), &key))
     }
 
     /// Names the quota or the permission that an error is about. This also reports a denial.
@@ -235,7 +262,7 @@ impl Call for DeclareExchangeWith<'_> {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { name, options, extras } = self;
         let alternate = options.alternate.or(extras.alternate.as_ref().map(Name::as_str));
         session.write_exchange(name, options, &extras).await.map_err(|refusal| match refusal {
@@ -266,7 +293,7 @@ impl Call for ReadLabels<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session
             .shard
             .lock()
@@ -299,7 +326,7 @@ impl Call for WriteLabel<'_> {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { exchange, to, key, label, is_added } = self;
         let label = match split_label(&label[..]) {
             (plain, Some(_)) if session.written_format_or_warn(exchange).is_err() => plain,

@@ -4,6 +4,7 @@
 use crate::admin::connections::{Listening, SubscriptionReport};
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use courant_engine::Operation;
 use courant_engine::internal::role::{QueueRole, results_queue};
 use courant_engine::{
@@ -67,6 +68,23 @@ pub(super) fn duration(ms: u64) -> String {
 }
 
 impl Session {
+    /// Describes the state of a queue and anything that blocks its messages, consumers or
+    /// publishers.
+    pub async fn explain_queue(&mut self, name: &str) -> Result<Vec<Finding>, Refusal> {
+        self.router.call(ExplainQueue { name }).await?
+    }
+
+    /// Describes the state of a message in a queue. Fails if the queue does not contain it.
+    pub async fn explain_message(
+        &mut self,
+        queue: &str,
+        id: MessageId,
+    ) -> Result<Vec<Finding>, Refusal> {
+        self.router.call(ExplainMessage { queue, id }).await?
+    }
+}
+
+impl ShardSession {
     /// Returns the arguments that name a resource of this session's namespace in a command.
     pub(super) fn typed(&self, kind: &str, name: &str) -> String {
         let owner = self.shard.lock().engine.owner_of(self.id);
@@ -123,12 +141,6 @@ impl Session {
     /// Returns the name of the policy from which a queue has a setting.
     pub(crate) fn source_of(&self, queue: &str, setting: &str) -> Option<String> {
         Some(self.applied_policies(queue).ok()?.sources.get(setting)?.name.clone())
-    }
-
-    /// Describes the state of a queue and anything that blocks its messages, consumers or
-    /// publishers.
-    pub async fn explain_queue(&mut self, name: &str) -> Result<Vec<Finding>, Refusal> {
-        self.call(ExplainQueue { name }).await?
     }
 
     /// Returns true if a queue of this shard holds the stored results of jobs.
@@ -282,15 +294,6 @@ impl Session {
         };
         Some(Finding::new(format!("An alarm is raised: {}.", refusal.summary()), "courant stats"))
     }
-
-    /// Describes the state of a message in a queue. Fails if the queue does not contain it.
-    pub async fn explain_message(
-        &mut self,
-        queue: &str,
-        id: MessageId,
-    ) -> Result<Vec<Finding>, Refusal> {
-        self.call(ExplainMessage { queue, id }).await?
-    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -310,7 +313,7 @@ impl Call for ExplainQueue<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { name } = self;
         let queue = match session.effective_queue(name) {
             Err(Refusal::NoSuchQueue) => {
@@ -365,7 +368,7 @@ impl Call for ExplainMessage<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, id } = self;
         let (found, _) = session.browse_more(queue, id.seq.saturating_sub(1), 1, true).await?;
         let place = session.typed("queue", queue);
@@ -413,7 +416,7 @@ impl Call for ExplainMessage<'_> {
             ),
             _ => {
                 findings.push(Finding::new("The message is ready for delivery.", ""));
-                findings.extend(session.explain_queue(queue).await?);
+                findings.extend(ExplainQueue { name: queue }.run(session).await?);
                 return Ok(findings);
             }
         });

@@ -3,12 +3,12 @@
 //! In a sharded cluster, these components run beside the leader of shard 0.
 
 use crate::admin::explain::Finding;
-use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use courant_engine::Refusal;
 use serde::{Deserialize, Serialize};
 
-impl Session {
+impl ShardSession {
     /// Returns the notes of a component with this name, and those about such a destination. The
     /// caller has checked the permission for the name.
     pub(super) async fn explain_components(&self, name: &str) -> Vec<Finding> {
@@ -52,7 +52,7 @@ impl Call for ReadComponentNotes<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.local_component_notes(self.name)
     }
 }

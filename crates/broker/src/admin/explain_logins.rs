@@ -5,10 +5,10 @@
 use crate::access::failures::Series;
 use crate::access::{FailureKind, KeyStatus};
 use crate::admin::explain::{Finding, duration, plural};
-use crate::session::Session;
+use crate::session::local::ShardSession;
 use courant_engine::Operation;
 
-impl Session {
+impl ShardSession {
     /// Returns nothing unless the user may inspect all namespaces, since users belong to none.
     pub(super) fn explain_logins(&self) -> Vec<Finding> {
         if !self.principal().is_ok_and(|it| it.may_everywhere(Operation::Inspect)) {

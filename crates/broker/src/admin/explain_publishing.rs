@@ -5,6 +5,7 @@ use crate::admin::route_preview::routed_parts;
 use crate::message::destination::Destination;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
 use serde::{Deserialize, Serialize};
@@ -27,11 +28,11 @@ pub(crate) struct Reach {
 impl Session {
     /// Describes what would happen to a message published to `to`.
     pub fn explain_publishing(&self, to: Destination<'_>) -> Result<Vec<Finding>, Refusal> {
-        match self.reach_of(to) {
+        match self.local().reach_of(to) {
             Err(Refusal::NotAllowed) => Ok(vec![denied(to)]),
             reach => {
-                let notes = self.local_component_notes(to.name());
-                Ok(self.explain_reach(to, &[reach?], notes))
+                let notes = self.local().local_component_notes(to.name());
+                Ok(self.local().explain_reach(to, &[reach?], notes))
             }
         }
     }
@@ -43,16 +44,18 @@ impl Session {
     ) -> Result<Vec<Finding>, Refusal> {
         let mut parts = Vec::new();
         for shard in self.shards_on_route(to, ShardSet::NONE).await? {
-            parts.push(self.call_on(shard, FindReach { to }).await?);
+            parts.push(self.router.call_on(shard, FindReach { to }).await?);
         }
         let parts = match routed_parts(parts) {
             Err(Refusal::NotAllowed) => return Ok(vec![denied(to)]),
             parts => parts?,
         };
-        let notes = self.explain_components(to.name()).await;
-        Ok(self.explain_reach(to, &parts, notes))
+        let notes = self.local().explain_components(to.name()).await;
+        Ok(self.local().explain_reach(to, &parts, notes))
     }
+}
 
+impl ShardSession {
     fn reach_of(&self, to: Destination<'_>) -> Result<Reach, Refusal> {
         let (names, count) = {
             let state = self.shard.lock();
@@ -128,7 +131,7 @@ impl Call for FindReach<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.reach_of(self.to)
     }
 }

@@ -1,17 +1,17 @@
 //! The findings of `explain` about the push subscriptions of a queue.
 
+use crate::session::local::ShardSession;
 use std::fmt::Write as _;
 
 use courant_engine::ListedPush;
 
 use crate::admin::explain::{Finding, duration};
 use crate::push::{PushOutcome, PushReport, PushResponse, PushState};
-use crate::session::Session;
 
 /// The most subscriptions that one explanation describes.
 const EXPLAINED_MAX: usize = 10;
 
-impl Session {
+impl ShardSession {
     /// Describes the push subscriptions of a queue that this session may see.
     pub(super) async fn explain_pushes(&self, queue: &str) -> Vec<Finding> {
         let (mut pushes, mut findings) = (self.pushes_of(queue), Vec::new());

@@ -8,6 +8,7 @@ use crate::error::Refused;
 use crate::jobs::sample::diagnosis::{Outcomes, Trouble};
 use crate::jobs::sample::{Rates, Row};
 use crate::session::Session;
+use crate::session::local::ShardSession;
 use courant_engine::{
     DeadLetters, ExchangeKind, ListedQueue, MessageId, QueueOwner, Refusal, Repeated, ReturnCause,
     Unbound,
@@ -18,13 +19,19 @@ impl Session {
     pub(super) async fn explain_broker(&mut self) -> Result<Vec<Finding>, Refused> {
         let (overview, _) = self.merged_overview(SortBy::Name, 0).await?.value;
         let (sees_all, mut all) = (self.view()?.sees_all(), Vec::new());
-        for problem in
-            self.shard.cluster_problems.get().filter(|_| sees_all).iter().flat_map(|it| it())
+        for problem in self
+            .local()
+            .shard
+            .cluster_problems
+            .get()
+            .filter(|_| sees_all)
+            .iter()
+            .flat_map(|it| it())
         {
             all.push(Finding::new(format!("Cluster: {problem}."), "courant cluster status"));
         }
         all.extend(overview.problems.iter().map(|it| Finding::new(format!("Broker: {it}."), "")));
-        all.extend(self.explain_logins());
+        all.extend(self.local().explain_logins());
         all.extend(Box::pin(self.explain_schedules()).await);
         for Stuck { queue, finding: Finding { sentence, command } } in &overview.stuck {
             all.push(Finding::new(format!("{queue}: {sentence}"), command));
@@ -68,7 +75,9 @@ impl Session {
             }
         }
     }
+}
 
+impl ShardSession {
     /// Returns the current state of a queue of this shard, with its recent past.
     pub(super) fn current_row(&self, name: &str) -> Result<Row, Refusal> {
         let sample = self.jobs.samples.last();

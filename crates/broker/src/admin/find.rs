@@ -12,6 +12,7 @@ use crate::message::dead_letter::LastDeath;
 use crate::message::envelope::RESULT_OF;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use courant_engine::QueueRole;
 use courant_engine::partition::shard_of_seq;
 use courant_engine::{DeadLetters, Header, MessageId, MessageState, Name, Refusal, Value};
@@ -39,14 +40,17 @@ impl Session {
         let shard = parts.next().and_then(|it| it.parse().ok()).filter(|it| self.shards().has(*it));
         let cursor = shard.zip(parts.next().and_then(|it| it.parse().ok())).zip(parts.next());
         let ((shard, seq), queue) = cursor.ok_or_else(|| Refused::bad_option(bad))?;
-        let page = self.call_on(shard, Scan { find: find.clone(), from: queue, seq }).await?;
+        let page =
+            self.router.call_on(shard, Scan { find: find.clone(), from: queue, seq }).await?;
         let mut page = page.map_err(|it| Refused::about(it, only.unwrap_or_default()))?;
         if page.next.is_none() && only.is_none() && self.shards().has(shard + 1) {
             page.next = Some(format!("{}:0:", shard + 1));
         }
         Ok(page)
     }
+}
 
+impl ShardSession {
     /// Returns the queues of this shard to search for these messages.
     pub(super) fn candidates(
         &self,
@@ -136,7 +140,7 @@ impl Call for Scan<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { find, from, seq } = self;
         let (started, mut page, by) = (Stopwatch::start(), Found::default(), find.by);
         let (text, id) = (Finder::new(&find.text), input::id(&find.text).ok());

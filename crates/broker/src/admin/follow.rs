@@ -12,6 +12,7 @@ use crate::message::dead_letter::QUEUE;
 use crate::message::destination::Destination;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use crate::sharding::admin::merged::Merged;
 use crate::stats::alarm::AlarmSet;
 use courant_engine::collections::OrderBy as _;
@@ -107,19 +108,19 @@ impl Session {
     ) -> Result<Option<FoundMessage>, Refused> {
         let is_sole_copy =
             |it: &FoundMessage| it.listed.exchange.is_empty() && it.first_id == it.listed.id;
-        let user = self.reporter.party.user.clone();
+        let user = self.local().reporter.party.user.clone();
         if !status.is_pending() {
             return self.search(find).await;
         } else if find.queue.is_some()
             || status.copies.iter().all(is_sole_copy)
-            || self.shard.lock().history.has_searched(id.seq, &user, self.now_ms())
+            || self.local().shard.lock().history.has_searched(id.seq, &user, self.now_ms())
         {
             return Ok(None);
         }
         match self.search(find).await {
             // A search that takes too long must not end the wait for the pending copy.
             Ok(None) | Err(Refused { refusal: Refusal::BadOption, .. }) => {
-                self.shard.lock().history.note_search(id.seq, user, self.now_ms());
+                self.local().shard.lock().history.note_search(id.seq, user, self.now_ms());
                 Ok(None)
             }
             found => found,
@@ -150,14 +151,14 @@ impl Session {
         let only = ordinary_queue(named);
         let shards = only.map_or(self.shards(), |it| ShardSet::of(self.owner(it)));
         let mut repeats = Repeats::start();
-        let mut parts = self.gather_from(shards, Locate { id, only }.request()).await;
+        let mut parts = self.router.gather_from(shards, Locate { id, only }.request()).await;
         let has_changed = |it: &(u16, Result<_, _>)| matches!(it.1, Err(Refusal::LeaderChanged));
         while parts.iter().any(has_changed) && repeats.try_again().await {
             let changed = parts.extract_if(.., |it| has_changed(it)).map(|it| it.0).collect();
-            parts.extend(self.gather_from(changed, Locate { id, only }.request()).await);
+            parts.extend(self.router.gather_from(changed, Locate { id, only }.request()).await);
         }
         if shards.has(self.here()) {
-            parts.push((self.here(), self.call_on(self.here(), Locate { id, only }).await));
+            parts.push((self.here(), self.router.call_on(self.here(), Locate { id, only }).await));
         }
         let (mut all, mut published_ms, now) = (MessageStatus::default(), 0, self.now());
         // The error of a silent shard would close the connection, which does not depend on it.
@@ -173,7 +174,7 @@ impl Session {
                 part?.map_err(|it| Refused::about(it, only.unwrap_or_default()))?;
             all.copies.extend(part.copies);
             all.alarm |= part.alarm;
-            let offset = self.shard.clock.offset_to(shard).reversed();
+            let offset = self.local().shard.clock.offset_to(shard).reversed();
             let wall_ms = |ms| now.to_wall(EngineTime(offset.add_to(ms))).0;
             let events = part.events.into_iter();
             all.events.extend(events.map(|it| MessageEvent { time: wall_ms(it.time), ..it }));
@@ -230,11 +231,11 @@ impl Session {
                 let results = match (&*listed.state, shard_of_seq(id.seq)) {
                     ("retained", _) => continue,
                     (_, shard) if is_cancel => {
-                        self.call_on(shard, CancelCopy { queue, seq: id.seq }).await?
+                        self.router.call_on(shard, CancelCopy { queue, seq: id.seq }).await?
                     }
                     ("dead", _) => self.move_messages(queue, &[id], None).await,
                     ("delayed", shard) => {
-                        self.call_on(shard, EndDelay { queue, message: id }).await?
+                        self.router.call_on(shard, EndDelay { queue, message: id }).await?
                     }
                     _ => continue,
                 };
@@ -255,7 +256,7 @@ impl Session {
                     let sentence = format!("no binding matches message {id}; bind a queue first");
                     return Err(Refused { refusal: Refusal::NoSuchBinding, sentence });
                 }
-                self.call_on(shard_of_seq(seq), CancelCopy { queue, seq }).await??;
+                self.router.call_on(shard_of_seq(seq), CancelCopy { queue, seq }).await??;
             }
             if !is_moving || !is_cancel {
                 return Ok(count);
@@ -289,7 +290,7 @@ impl Call for Locate<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { id, only } = self;
         let (mut status, is_own) = (MessageStatus::default(), session.has_assigned(id));
         let mut seqs: BTreeSet<_> = session.shard.lock().history.new_seqs(id.seq).collect();
@@ -337,7 +338,7 @@ impl Call for CancelCopy<'_> {
         Repeat::Fail
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, seq } = self;
         let id = session.shard.lock().engine.queue_to_read(session.id, queue)?;
         let step = session.step_with_pages(|it, effects| Ok(it.cancel_message(id, seq, effects)));
@@ -365,7 +366,7 @@ impl Call for EndDelay<'_> {
         Repeat::Fail
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, message } = self;
         let id = session.shard.lock().engine.queue_to_read(session.id, queue)?;
         if session.step(|engine, effects| engine.end_retry_delay(id, message.seq, effects))? {

@@ -10,6 +10,7 @@ use crate::limits::SHARD;
 use crate::message::dead_letter::LastDeath;
 use crate::schedule::ScheduleReport;
 use crate::session::Session;
+use crate::session::local::ShardSession;
 use courant_engine::exchange::Target;
 use courant_engine::{
     BindTo, BindingPlace, Engine, ExchangeId, ListedBinding, ListedExchange, ListedQueue,
@@ -129,6 +130,45 @@ pub enum Item {
 }
 
 impl Session {
+    pub(crate) async fn list_messages(
+        &mut self,
+        wanted: &ListRequest<'_>,
+    ) -> Result<Page, Refused> {
+        let name = wanted.of.and_then(|of| of.queue_name().ok()).ok_or_else(|| {
+            Refused::bad_option("only the messages of a queue or a subscriber can be listed")
+        })?;
+        let after = read(wanted.after, |text| text.parse().ok());
+        let after = after.map_err(|refusal| Refused::about(refusal, "after:"))?;
+        let mut after = after.map(|seq| MessageId { shard: SHARD, seq });
+        let count = wanted.count.clamp(1, 1000);
+        let Some(died) = &wanted.died else {
+            let browsed = self.browse(&name, after, count).await;
+            let (found, has_more) = browsed.map_err(|refusal| Refused::about(refusal, &name))?;
+            let next = found.last().map(|message| message.id.seq).filter(|_| has_more);
+            return Ok(page((found, next), |message| Item::Message(Box::new(message))));
+        };
+        let mut items = Vec::new();
+        'search: for _ in 0..SEARCHED_MAX {
+            let browsed = self.browse(&name, after, 1000).await;
+            let (found, has_more) = browsed.map_err(|refusal| Refused::about(refusal, &name))?;
+            for message in found {
+                after = Some(message.id);
+                if LastDeath::read(&message.body).is_some_and(|death| died.takes(&death)) {
+                    items.push(Item::Message(Box::new(message)));
+                }
+                if items.len() == count {
+                    break 'search;
+                }
+            }
+            if !has_more {
+                return Ok(Page { items, next: None });
+            }
+        }
+        Ok(Page { items, next: after.map(|last| last.seq.to_string()) })
+    }
+}
+
+impl ShardSession {
     /// Returns one page of this shard's items.
     pub(crate) fn list(&self, wanted: &ListRequest<'_>) -> Result<Page, Refusal> {
         let (after, count) = (wanted.after, wanted.count);
@@ -168,43 +208,6 @@ impl Session {
             // Messages are listed by [`Self::list_messages`].
             Collection::Messages => return Err(Refusal::BadOption),
         })
-    }
-
-    pub(crate) async fn list_messages(
-        &mut self,
-        wanted: &ListRequest<'_>,
-    ) -> Result<Page, Refused> {
-        let name = wanted.of.and_then(|of| of.queue_name().ok()).ok_or_else(|| {
-            Refused::bad_option("only the messages of a queue or a subscriber can be listed")
-        })?;
-        let after = read(wanted.after, |text| text.parse().ok());
-        let after = after.map_err(|refusal| Refused::about(refusal, "after:"))?;
-        let mut after = after.map(|seq| MessageId { shard: SHARD, seq });
-        let count = wanted.count.clamp(1, 1000);
-        let Some(died) = &wanted.died else {
-            let browsed = self.browse(&name, after, count).await;
-            let (found, has_more) = browsed.map_err(|refusal| Refused::about(refusal, &name))?;
-            let next = found.last().map(|message| message.id.seq).filter(|_| has_more);
-            return Ok(page((found, next), |message| Item::Message(Box::new(message))));
-        };
-        let mut items = Vec::new();
-        'search: for _ in 0..SEARCHED_MAX {
-            let browsed = self.browse(&name, after, 1000).await;
-            let (found, has_more) = browsed.map_err(|refusal| Refused::about(refusal, &name))?;
-            for message in found {
-                after = Some(message.id);
-                if LastDeath::read(&message.body).is_some_and(|death| died.takes(&death)) {
-                    items.push(Item::Message(Box::new(message)));
-                }
-                if items.len() == count {
-                    break 'search;
-                }
-            }
-            if !has_more {
-                return Ok(Page { items, next: None });
-            }
-        }
-        Ok(Page { items, next: after.map(|last| last.seq.to_string()) })
     }
 
     fn list_subscriptions(

@@ -2,6 +2,7 @@
 
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use crate::sharding::admin::lookups::Routed;
 use courant_engine::{
     AppliedPolicies, ExchangeExtras, ListedQueue, Operation, PolicyRule, QueueCounts,
@@ -13,6 +14,51 @@ use std::sync::Arc;
 impl Session {
     /// Returns the counts of a queue. Fails if the queue does not exist.
     pub fn inspect(&self, queue: &str) -> Result<QueueCounts, Refusal> {
+        self.local().inspect(queue)
+    }
+
+    /// Checks that a topic or exchange exists and that the session may inspect it.
+    pub fn inspect_exchange(&self, name: &str) -> Result<(), Refusal> {
+        self.local().inspect_exchange(name)
+    }
+
+    /// Returns one queue in the same form as [`Session::queues`].
+    pub fn queue(&self, name: &str) -> Result<ListedQueue, Refusal> {
+        self.local().queue(name)
+    }
+
+    /// Returns a queue's own settings, without policies, if the operation on it is permitted.
+    pub fn queue_policies(
+        &self,
+        name: &str,
+        operation: Operation,
+    ) -> Result<QueuePolicies, Refusal> {
+        self.local().queue_policies(name, operation)
+    }
+
+    /// Returns the settings that are in effect for a queue, and where each comes from.
+    pub fn applied_policies(&self, queue: &str) -> Result<AppliedPolicies, Refusal> {
+        self.local().applied_policies(queue)
+    }
+
+    /// Returns the counts of a queue and the settings that are in effect, and restarts its
+    /// `expires` timer. Any permission for the queue is enough.
+    pub fn probe_queue(&self, name: &str) -> Result<(QueueCounts, QueuePolicies), Refusal> {
+        self.local().probe_queue(name)
+    }
+
+    /// Returns the AMQP options of an exchange and its policy. Any permission for it is enough.
+    pub fn probe_exchange(
+        &self,
+        name: &str,
+    ) -> Result<(ExchangeExtras, Option<Arc<PolicyRule>>), Refusal> {
+        self.local().probe_exchange(name)
+    }
+}
+
+impl ShardSession {
+    /// Returns the counts of a queue.
+    pub(crate) fn inspect(&self, queue: &str) -> Result<QueueCounts, Refusal> {
         let engine = &self.shard.lock().engine;
         engine
             .counts(engine.queue_of(self.id, Operation::Inspect, queue)?)
@@ -20,19 +66,18 @@ impl Session {
     }
 
     /// Checks that a topic or exchange exists and that the session may inspect it.
-    pub fn inspect_exchange(&self, name: &str) -> Result<(), Refusal> {
+    pub(crate) fn inspect_exchange(&self, name: &str) -> Result<(), Refusal> {
         let engine = &self.shard.lock().engine;
         engine.exchange_of(self.id, Operation::Inspect, name).map(drop)
     }
 
-    /// Returns one queue in the same form as [`Session::queues`].
-    pub fn queue(&self, name: &str) -> Result<ListedQueue, Refusal> {
+    pub(crate) fn queue(&self, name: &str) -> Result<ListedQueue, Refusal> {
         let engine = &self.shard.lock().engine;
         engine.list_queue(self.id, name)
     }
 
     /// Returns a queue's own settings, without policies, if the operation on it is permitted.
-    pub fn queue_policies(
+    pub(crate) fn queue_policies(
         &self,
         name: &str,
         operation: Operation,
@@ -43,20 +88,20 @@ impl Session {
     }
 
     /// Returns the settings that are in effect for a queue, and where each comes from.
-    pub fn applied_policies(&self, queue: &str) -> Result<AppliedPolicies, Refusal> {
+    pub(crate) fn applied_policies(&self, queue: &str) -> Result<AppliedPolicies, Refusal> {
         let engine = &self.shard.lock().engine;
         engine.applied_policies(self.id, queue)
     }
 
     /// Returns the counts of a queue and the settings that are in effect, and restarts its
-    /// `expires` timer. Any permission for the queue is enough.
-    pub fn probe_queue(&self, name: &str) -> Result<(QueueCounts, QueuePolicies), Refusal> {
+    /// `expires` timer.
+    pub(crate) fn probe_queue(&self, name: &str) -> Result<(QueueCounts, QueuePolicies), Refusal> {
         let engine = &mut self.shard.lock().engine;
         engine.probe_queue(self.id, name)
     }
 
-    /// Returns the AMQP options of an exchange and its policy. Any permission for it is enough.
-    pub fn probe_exchange(
+    /// Returns the AMQP options of an exchange and its policy.
+    pub(crate) fn probe_exchange(
         &self,
         name: &str,
     ) -> Result<(ExchangeExtras, Option<Arc<PolicyRule>>), Refusal> {
@@ -68,17 +113,17 @@ impl Session {
 impl Routed<'_> {
     /// See [`Session::inspect`].
     pub async fn inspect(self, queue: &str) -> Result<QueueCounts, Refusal> {
-        self.0.call(CountQueue { queue }).await?
+        self.0.router.call(CountQueue { queue }).await?
     }
 
     /// See [`Session::inspect_exchange`].
     pub async fn inspect_exchange(self, name: &str) -> Result<(), Refusal> {
-        self.0.call(InspectExchange { name }).await?
+        self.0.router.call(InspectExchange { name }).await?
     }
 
     /// See [`Session::queue`].
     pub async fn queue(self, name: &str) -> Result<ListedQueue, Refusal> {
-        self.0.call(ShowQueue { name }).await?
+        self.0.router.call(ShowQueue { name }).await?
     }
 
     /// See [`Session::queue_policies`].
@@ -87,17 +132,17 @@ impl Routed<'_> {
         name: &str,
         operation: Operation,
     ) -> Result<QueuePolicies, Refusal> {
-        self.0.call(ReadOwnSettings { name, operation }).await?
+        self.0.router.call(ReadOwnSettings { name, operation }).await?
     }
 
     /// See [`Session::applied_policies`].
     pub async fn applied_policies(self, queue: &str) -> Result<AppliedPolicies, Refusal> {
-        self.0.call(ReadAppliedSettings { queue }).await?
+        self.0.router.call(ReadAppliedSettings { queue }).await?
     }
 
     /// See [`Session::probe_queue`].
     pub async fn probe_queue(self, name: &str) -> Result<(QueueCounts, QueuePolicies), Refusal> {
-        self.0.call(ProbeQueue { name }).await?
+        self.0.router.call(ProbeQueue { name }).await?
     }
 
     /// See [`Session::probe_exchange`].
@@ -105,7 +150,7 @@ impl Routed<'_> {
         self,
         name: &str,
     ) -> Result<(ExchangeExtras, Option<Arc<PolicyRule>>), Refusal> {
-        self.0.call(ProbeExchange { name }).await?
+        self.0.router.call(ProbeExchange { name }).await?
     }
 }
 
@@ -126,7 +171,7 @@ impl Call for CountQueue<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.inspect(self.queue)
     }
 }
@@ -148,7 +193,7 @@ impl Call for InspectExchange<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.inspect_exchange(self.name)
     }
 }
@@ -170,7 +215,7 @@ impl Call for ShowQueue<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.queue(self.name)
     }
 }
@@ -193,7 +238,7 @@ impl Call for ReadOwnSettings<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.queue_policies(self.name, self.operation)
     }
 }
@@ -215,7 +260,7 @@ impl Call for ReadAppliedSettings<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.applied_policies(self.queue)
     }
 }
@@ -237,7 +282,7 @@ impl Call for ProbeQueue<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.probe_queue(self.name)
     }
 }
@@ -259,7 +304,7 @@ impl Call for ProbeExchange<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.probe_exchange(self.name)
     }
 }

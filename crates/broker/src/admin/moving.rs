@@ -10,6 +10,7 @@ use crate::message::envelope::Envelope;
 use crate::platform::tasks;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use crate::shard::Shard;
 use crate::sharding::messages::forwarded::AcceptForwarded;
 use crate::sharding::messages::parcel::{
@@ -62,7 +63,7 @@ impl Call for MoveMessages<'_> {
         Repeat::Fail
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, messages, to } = self;
         let to = Arc::new(to.map(Target::from));
         if let Some(partition) = session.shard.partition.get().cloned() {
@@ -86,7 +87,7 @@ impl Call for MoveMessages<'_> {
     }
 
     /// Waits for the disk too, so that the other end has nothing left to wait for.
-    async fn run_for_link(self, session: &mut Session) -> Self::Reply {
+    async fn run_for_link(self, session: &mut ShardSession) -> Self::Reply {
         let results = self.run(session).await?;
         session.sync_settles().await.map(|()| results)
     }
@@ -104,9 +105,11 @@ impl Session {
         messages: &[MessageId],
         to: Option<Destination<'_>>,
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        self.call(MoveMessages { queue, messages: messages.to_vec(), to }).await?
+        self.router.call(MoveMessages { queue, messages: messages.to_vec(), to }).await?
     }
+}
 
+impl ShardSession {
     /// Moves messages in batches, each of which takes one commit on each of the other shards.
     async fn move_across(
         &mut self,

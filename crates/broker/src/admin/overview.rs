@@ -8,6 +8,7 @@ use crate::clock::{EngineTime, Now};
 use crate::jobs::history::Point;
 use crate::jobs::sample::{self, Rates, Row, Sample};
 use crate::session::Session;
+use crate::session::local::ShardSession;
 use crate::shard::Shard;
 use crate::stats::Stats;
 use crate::stats::alarm::Alarm;
@@ -364,6 +365,30 @@ impl Overview {
 impl Session {
     /// Returns a view of the latest sample.
     pub fn view(&self) -> Result<View, Refusal> {
+        self.local().view()
+    }
+
+    /// Returns the broker's history for the last hour. Requires the inspect permission for the
+    /// whole namespace.
+    pub fn history(&self) -> Result<History, Refusal> {
+        self.local().history()
+    }
+
+    /// Returns a queue's history for the last hour.
+    pub fn history_of(&self, queue: &str) -> Result<History, Refusal> {
+        self.local().history_of(queue)
+    }
+
+    /// Returns a summary of the broker's state. Its rates and stuck queues can be 10 seconds old.
+    /// It covers the session's own shard. [`Self::merged_overview`] covers all of them.
+    pub async fn overview(&mut self) -> Result<Overview, Refusal> {
+        self.local_mut().overview().await
+    }
+}
+
+impl ShardSession {
+    /// Returns a view of the latest sample.
+    pub(crate) fn view(&self) -> Result<View, Refusal> {
         let who = self.shard.lock().engine.principal_of(self.id);
         let (principal, namespace, namespace_name) = who.ok_or(Refusal::Closing)?;
         let sample = self.jobs.samples.last();
@@ -380,24 +405,22 @@ impl Session {
         Ok(view)
     }
 
-    /// Returns the broker's history for the last hour. Requires the inspect permission for the
-    /// whole namespace.
-    pub fn history(&self) -> Result<History, Refusal> {
+    /// Returns the broker's history for the last hour.
+    pub(crate) fn history(&self) -> Result<History, Refusal> {
         self.shard.lock().engine.allow_all(self.id, Operation::Inspect)?;
         Ok(History::new(sample::PAUSE, self.jobs.samples.history(), sample::POINTS, self.now()))
     }
 
     /// Returns a queue's history for the last hour.
-    pub fn history_of(&self, queue: &str) -> Result<History, Refusal> {
+    pub(crate) fn history_of(&self, queue: &str) -> Result<History, Refusal> {
         let id = self.shard.lock().engine.queue_of(self.id, Operation::Inspect, queue)?;
         let view = self.view()?;
         let points = self.jobs.samples.history_of(id, view.sample.find(view.namespace, queue));
         Ok(History::new(sample::STEP_OF_QUEUE, points, sample::POINTS_OF_QUEUE, view.now))
     }
 
-    /// Returns a summary of the broker's state. Its rates and stuck queues can be 10 seconds old.
-    /// It covers the session's own shard. [`Self::merged_overview`] covers all of them.
-    pub async fn overview(&mut self) -> Result<Overview, Refusal> {
+    /// Returns a summary of the broker's state.
+    pub(crate) async fn overview(&mut self) -> Result<Overview, Refusal> {
         let view = self.view()?;
         let mut overview = Overview {
             started_ms: view.now.to_wall(self.jobs.samples.started()).0,

@@ -3,6 +3,7 @@
 
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use courant_engine::Refusal;
 use courant_storage::{Purpose, Ticket, Urgency};
 use serde::{Deserialize, Serialize};
@@ -13,9 +14,11 @@ impl Session {
     /// This returns once the purge is committed. The purge itself may continue in the background,
     /// and it resumes after a crash. Unacked messages are not removed.
     pub async fn purge(&mut self, queue: &str) -> Result<u64, Refusal> {
-        self.call(Purge { queue }).await?
+        self.router.call(Purge { queue }).await?
     }
+}
 
+impl ShardSession {
     /// Atomically admits a purge and writes its record.
     fn begin_purge(&mut self, queue: &str) -> Result<(u64, Option<Ticket>), Refusal> {
         let mut state = self.shard.lock();
@@ -51,7 +54,7 @@ impl Call for Purge<'_> {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue } = self;
         let (ready, ticket) = session.retry_append(|it| it.begin_purge(queue)).await?;
         let audit = session.reporter.audit("purge", format!("queue:{queue}"));

@@ -1,5 +1,6 @@
 //! Creates, changes, tests, lists and deletes push subscriptions.
 
+use crate::session::local::ShardSession;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,6 @@ use crate::push::status::printable;
 use crate::push::{
     PushChange, PushDefinition, PushReport, PushResponse, RESPONSE_TEXT_BYTES_MAX, Secret, stored,
 };
-use crate::session::Session;
 
 /// The most subscriptions on a page. Each can have a long URL and several responses.
 pub(crate) const PAGE_MAX: usize = 100;
@@ -64,7 +64,7 @@ pub(crate) enum PushReply {
     Response(PushResponse),
 }
 
-impl Session {
+impl ShardSession {
     /// Runs a request for the push subscriptions that this shard stores.
     pub(crate) async fn serve_push(
         &mut self,

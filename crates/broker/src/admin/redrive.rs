@@ -14,6 +14,7 @@ use crate::message::destination::Destination;
 use crate::platform::tasks;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use crate::shard::Shard;
 use crate::sharding::messages::parcel::Address;
 use crate::sharding::partition::Boxed;
@@ -139,7 +140,7 @@ impl Call for ChooseDeadLetters<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, died, messages } = self;
         let found = match messages {
             Some(named) => session.deaths_at(queue, &named).await?,
@@ -174,7 +175,7 @@ impl Call for ListDeadLetterDestinations {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.dead_letter_destinations(self.max)
     }
 }
@@ -197,7 +198,7 @@ impl Call for GroupDeadLetters {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.dead_letters_here(&self.destinations).await
     }
 }
@@ -211,7 +212,7 @@ impl Session {
         results: Result<Vec<Result<(), Refusal>>, Refusal>,
     ) -> Result<AdminAnswer, Refused> {
         let results = results.map_err(|refusal| Refused::about(refusal, queue))?;
-        let mut audit = Audit::new(&self.reporter.party);
+        let mut audit = Audit::new(&self.local().reporter.party);
         audit.add(results.contains(&Ok(())).then(|| (action, format!("queue:{queue}"))));
         let synced = audit.end(self.sync_settles().await);
         synced.map_err(|refusal| Refused::about(refusal, queue))?;
@@ -249,8 +250,8 @@ impl Session {
             return Ok(AdminAnswer::Redriven(chosen, None));
         }
         let worker =
-            self.detached().and_then(|it| it.redrive(queue, chosen.messages.clone(), rate));
-        let worker = self.reporter.audit("redrive", format!("queue:{queue}")).end(worker);
+            self.local().detached().and_then(|it| it.redrive(queue, chosen.messages.clone(), rate));
+        let worker = self.local().reporter.audit("redrive", format!("queue:{queue}")).end(worker);
         Ok(AdminAnswer::Redriven(chosen, Some(worker.map_err(refused)?)))
     }
 
@@ -291,8 +292,8 @@ impl Session {
             if index > 0 && !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
-            if self.outbox.is_closed() {
-                return Err(self.outbox.refusal().unwrap_or(Refusal::Closing));
+            if self.local().outbox.is_closed() {
+                return Err(self.local().outbox.refusal().unwrap_or(Refusal::Closing));
             }
             note(&self.move_messages(queue, some, to).await?);
         }
@@ -306,23 +307,23 @@ impl Session {
         if self.is_sharded() {
             return Box::pin(self.dead_letters_of_all()).await;
         }
-        self.dead_letters_here(&[]).await
+        self.local_mut().dead_letters_here(&[]).await
     }
 
     async fn dead_letters_of_all(&mut self) -> Result<(Vec<DeadGroup>, bool), Refusal> {
         // A queue does not know that it receives the dead letters of another shard.
         let max = DESTINATIONS_MAX + 1;
-        let mut all: BTreeSet<_> = self.dead_letter_destinations(max).into_iter().collect();
+        let mut all: BTreeSet<_> = self.local().dead_letter_destinations(max).into_iter().collect();
         let mut is_complete = true;
-        for (_, found) in self.gather(ListDeadLetterDestinations { max }.request()).await {
+        for (_, found) in self.router.gather(ListDeadLetterDestinations { max }.request()).await {
             is_complete &= found.is_ok();
             all.extend(found.unwrap_or_default());
         }
         is_complete &= all.len() <= DESTINATIONS_MAX;
         let destinations: Vec<_> = all.into_iter().take(DESTINATIONS_MAX).collect();
-        let (mut groups, has_all) = self.dead_letters_here(&destinations).await?;
+        let (mut groups, has_all) = self.local_mut().dead_letters_here(&destinations).await?;
         is_complete &= has_all;
-        for (_, found) in self.gather(GroupDeadLetters { destinations }.request()).await {
+        for (_, found) in self.router.gather(GroupDeadLetters { destinations }.request()).await {
             let (found, has_all) = found.flatten().unwrap_or_default();
             groups.extend(found);
             is_complete &= has_all;
@@ -334,6 +335,68 @@ impl Session {
         Ok((groups, is_complete))
     }
 
+    /// Selects up to 100,000 dead letters of a queue that match `died`. If `messages` is given,
+    /// only those are considered.
+    pub async fn choose_dead_letters(
+        &mut self,
+        queue: &str,
+        died: &Died<'_>,
+        messages: Option<&[MessageId]>,
+    ) -> Result<Chosen, Refusal> {
+        let messages = messages.map(<[_]>::to_vec);
+        self.router.call(ChooseDeadLetters { queue, died: *died, messages }).await?
+    }
+
+    /// Starts to redrive dead letters to the queues that dead-lettered them, and returns
+    /// immediately.
+    ///
+    /// `rate` limits the number of messages per second. Returns the ID under which
+    /// [`Session::workers`] lists the operation until it finishes.
+    pub fn redrive(
+        self,
+        queue: &str,
+        messages: Vec<MessageId>,
+        rate: Option<u32>,
+    ) -> Result<u32, Refusal> {
+        let namespace = self.local().namespace_name()?;
+        let redrives = &self.local().jobs.redrives;
+        let id =
+            redrives.begin((self.here(), namespace.to_string()), queue, messages.len() as u64)?;
+        drop(tasks::spawn(self.send_back(id, queue.to_owned(), messages, rate)));
+        Ok(id)
+    }
+
+    async fn send_back(
+        mut self,
+        id: u32,
+        queue: String,
+        messages: Vec<MessageId>,
+        rate: Option<u32>,
+    ) {
+        let running = Running { jobs: Arc::clone(&self.local().jobs), id };
+        let (mut left, mut stayed) = (messages.len(), 0);
+        let note = |results: &[Result<(), Refusal>]| {
+            let moved = results.iter().filter(|result| result.is_ok()).count();
+            left -= results.len();
+            stayed += results.len() - moved;
+            running.jobs.redrives.note(id, moved as u64, left as u64);
+        };
+        match self.move_at_rate(&queue, &messages, None, rate, note).await {
+            Err(refusal) if !self.local().outbox.is_closed() => tracing::warn!(
+                queue,
+                remaining = left,
+                error = %refusal,
+                "redrive stopped because of an error"
+            ),
+            _ => {
+                let sent = messages.len() - left - stayed;
+                tracing::info!(queue, moved = sent, not_moved = stayed, "redrive finished");
+            }
+        }
+    }
+}
+
+impl ShardSession {
     fn dead_letter_destinations(&self, max: usize) -> Vec<Address> {
         let state = self.shard.lock();
         let all = state.engine.dead_letter_destinations(self.id).into_iter().map(Address::from);
@@ -394,18 +457,6 @@ impl Session {
         })
     }
 
-    /// Selects up to 100,000 dead letters of a queue that match `died`. If `messages` is given,
-    /// only those are considered.
-    pub async fn choose_dead_letters(
-        &mut self,
-        queue: &str,
-        died: &Died<'_>,
-        messages: Option<&[MessageId]>,
-    ) -> Result<Chosen, Refusal> {
-        let messages = messages.map(<[_]>::to_vec);
-        self.call(ChooseDeadLetters { queue, died: *died, messages }).await?
-    }
-
     /// Returns the last death of each of a queue's first messages, and whether there are more. It
     /// skips messages that are not dead letters or that a consumer holds.
     async fn deaths_in(
@@ -449,54 +500,6 @@ impl Session {
         let seqs: Vec<_> = messages.iter().filter(is_free).map(|seen| seen.seq).collect();
         let (shard, jobs) = (Arc::clone(&self.shard), Arc::clone(&self.jobs));
         tasks::blocking(move || shard.deaths_of(&jobs.deaths, &seqs, is_durable)).await
-    }
-
-    /// Starts to redrive dead letters to the queues that dead-lettered them, and returns
-    /// immediately.
-    ///
-    /// `rate` limits the number of messages per second. Returns the ID under which
-    /// [`Session::workers`] lists the operation until it finishes.
-    pub fn redrive(
-        self,
-        queue: &str,
-        messages: Vec<MessageId>,
-        rate: Option<u32>,
-    ) -> Result<u32, Refusal> {
-        let namespace = self.namespace_name()?;
-        let redrives = &self.jobs.redrives;
-        let id =
-            redrives.begin((self.here(), namespace.to_string()), queue, messages.len() as u64)?;
-        drop(tasks::spawn(self.send_back(id, queue.to_owned(), messages, rate)));
-        Ok(id)
-    }
-
-    async fn send_back(
-        mut self,
-        id: u32,
-        queue: String,
-        messages: Vec<MessageId>,
-        rate: Option<u32>,
-    ) {
-        let running = Running { jobs: Arc::clone(&self.jobs), id };
-        let (mut left, mut stayed) = (messages.len(), 0);
-        let note = |results: &[Result<(), Refusal>]| {
-            let moved = results.iter().filter(|result| result.is_ok()).count();
-            left -= results.len();
-            stayed += results.len() - moved;
-            running.jobs.redrives.note(id, moved as u64, left as u64);
-        };
-        match self.move_at_rate(&queue, &messages, None, rate, note).await {
-            Err(refusal) if !self.outbox.is_closed() => tracing::warn!(
-                queue,
-                remaining = left,
-                error = %refusal,
-                "redrive stopped because of an error"
-            ),
-            _ => {
-                let sent = messages.len() - left - stayed;
-                tracing::info!(queue, moved = sent, not_moved = stayed, "redrive finished");
-            }
-        }
     }
 }
 

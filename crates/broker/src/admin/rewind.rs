@@ -3,7 +3,8 @@
 use crate::clock::WallTime;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
-use crate::session::settle_by_id::page_loaded;
+use crate::session::local::ShardSession;
+use crate::session::local::page_loaded;
 use crate::stats::audit::Audit;
 use courant_engine::{Decided, Effects, Engine, Record, Refusal, SessionId, Since};
 use courant_storage::{Purpose, Urgency};
@@ -19,13 +20,13 @@ impl Session {
     ///
     /// Returns their number once the rewind is on disk. Requires the consume permission.
     pub async fn rewind(&mut self, queue: &str, since: Since) -> Result<u64, Refusal> {
-        self.call(Rewind { queue, since }).await?
+        self.router.call(Rewind { queue, since }).await?
     }
 
     /// Returns the number of messages that [`Session::rewind`] would redeliver, without changing
     /// the queue. Requires the consume permission.
     pub async fn preview_rewind(&mut self, queue: &str, since: Since) -> Result<u64, Refusal> {
-        self.call(PreviewRewind { queue, since }).await?
+        self.router.call(PreviewRewind { queue, since }).await?
     }
 
     /// Creates the queue `name` with the messages of `queue` from `since` on, including retained
@@ -35,9 +36,11 @@ impl Session {
     /// permission for the source and the configure permission for the new queue. In a sharded
     /// cluster, both names must belong to the same shard.
     pub async fn fork(&mut self, queue: &str, since: Since, name: &str) -> Result<u64, Refusal> {
-        self.call(Fork { queue, since, name }).await?
+        self.router.call(Fork { queue, since, name }).await?
     }
+}
 
+impl ShardSession {
     fn in_engine_time(&self, since: Since) -> Since {
         match since {
             Since::Time(ms) => Since::Time(self.now().to_engine(WallTime(ms)).0),
@@ -98,7 +101,7 @@ impl Call for Rewind<'_> {
         Repeat::Fail
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, since } = self;
         // Include the messages that were acknowledged before this call.
         session.sync_settles().await?;
@@ -133,7 +136,7 @@ impl Call for PreviewRewind<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, since } = self;
         session.sync_settles().await?;
         let (id, since) = (session.id, session.in_engine_time(since));
@@ -162,7 +165,7 @@ impl Call for Fork<'_> {
         Repeat::Fail
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, since, name } = self;
         session
             .prepare_internal_queue(|shard, engine, open| {

@@ -3,8 +3,9 @@
 use crate::message::destination::{Destination, Target, name_of};
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
-use crate::session::links::Way;
-use crate::session::publish::Outgoing;
+use crate::session::local::ShardSession;
+use crate::session::local::publish::Outgoing;
+use crate::session::local::way::Way;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Header, ListedBinding, Name, Refusal};
@@ -29,10 +30,7 @@ impl Session {
     /// Returns the route that a message with these headers would take. Requires the publish or
     /// inspect permission for the destination.
     pub fn trace(&self, to: Destination<'_>, headers: &[Header<'_>]) -> Result<Trace, Refusal> {
-        let (names, to) = (name_of(to), Target::from(to));
-        let found = self.shard.lock().engine.trace(self.id, to.publish(b""), headers)?;
-        let lives = self.shard.router.targets(&found.route, names).len();
-        Ok(Trace { steps: found.steps, queues: found.queues, lives })
+        self.local().trace(to, headers)
     }
 
     /// Like [`Self::trace`], with all shards that the message would go to.
@@ -44,7 +42,9 @@ impl Session {
         let mut parts = Vec::new();
         // A shard without recipients can still have a binding between exchanges.
         for shard in self.shards_on_route(to, self.shards()).await? {
-            parts.push(self.call_on(shard, TraceRoute { to, headers: headers.to_vec() }).await?);
+            parts.push(
+                self.router.call_on(shard, TraceRoute { to, headers: headers.to_vec() }).await?,
+            );
         }
         let mut all = Trace { steps: Vec::new(), queues: Vec::new(), lives: 0 };
         for part in routed_parts(parts)? {
@@ -64,9 +64,23 @@ impl Session {
         more: ShardSet,
     ) -> Result<Vec<u16>, Refusal> {
         let to = self.destination(Target::from(to).publish(b""));
-        let Way { first, shards, plan } = self.way_of(&Outgoing::empty(to)).await?;
+        let Way { first, shards, plan } = self.router.way_of(&Outgoing::empty(to)).await?;
         let shards = plan.map_or(shards, |_| shards.union(more));
         Ok([first].into_iter().chain(shards.without(first).iter()).collect())
+    }
+}
+
+impl ShardSession {
+    /// Returns the route that a message with these headers would take.
+    pub(crate) fn trace(
+        &self,
+        to: Destination<'_>,
+        headers: &[Header<'_>],
+    ) -> Result<Trace, Refusal> {
+        let (names, to) = (name_of(to), Target::from(to));
+        let found = self.shard.lock().engine.trace(self.id, to.publish(b""), headers)?;
+        let lives = self.shard.router.targets(&found.route, names).len();
+        Ok(Trace { steps: found.steps, queues: found.queues, lives })
     }
 }
 
@@ -90,7 +104,7 @@ impl Call for TraceRoute<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.trace(self.to, &self.headers)
     }
 }
@@ -113,7 +127,7 @@ impl Call for ListRouteListeners<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { to } = self;
         let to = Target::from(to);
         session.shard.lock().engine.listeners(session.id, to.publish(b""))

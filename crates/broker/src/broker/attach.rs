@@ -10,6 +10,7 @@ use crate::memory::budget::Share;
 use crate::memory::pool::UserMemory;
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
+use crate::session::local::ShardSession;
 use crate::shard::Shard;
 use crate::stats::losses::{Loss, Party, Reporter};
 use courant_engine::{Engine, Presence, Principal, Refusal, SessionId};
@@ -38,7 +39,7 @@ impl Broker {
     ) -> Result<Session, Refusal> {
         let session = self.attach(namespace, principal, outlet)?;
         if session.is_at_home() {
-            Box::pin(session.admitted()).await?;
+            Box::pin(session.router.admitted()).await?;
         }
         Ok(session)
     }
@@ -80,9 +81,9 @@ impl Broker {
         {
             carrier.add(session.outbox());
         }
-        session.enable_links(None);
+        session.router.enable_links(None);
         if presence != Presence::Internal {
-            session.open_client_link(None);
+            session.router.open_client_link(None);
         }
         Ok(session)
     }
@@ -131,12 +132,12 @@ impl Broker {
         first: &Session,
         outlet: Box<dyn Outlet>,
     ) -> Result<Session, Refusal> {
-        let mut session = self.attach_channel(first.id, outlet)?;
+        let mut session = self.attach_channel(first.local().id, outlet)?;
         if let Some(carrier) = Carrier::current() {
             carrier.add(session.outbox());
         }
-        session.enable_links(Some(first));
-        session.open_client_link(Some(first));
+        session.router.enable_links(Some(&first.router));
+        session.router.open_client_link(Some(&first.router));
         Ok(session)
     }
 
@@ -197,7 +198,15 @@ impl Broker {
         };
         let max = self.inner.options.in_flight_bytes_max;
         let jobs = Arc::clone(&self.inner.jobs);
-        Ok(Session::new(Arc::clone(shard), jobs, id, reporter, outbox, account, max))
+        Ok(Session::new(ShardSession::new(
+            Arc::clone(shard),
+            jobs,
+            id,
+            reporter,
+            outbox,
+            account,
+            max,
+        )))
     }
 
     /// Starts an in-process session with all permissions in the namespace `/`.

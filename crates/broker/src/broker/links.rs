@@ -60,7 +60,7 @@ impl Broker {
         }
         all.insert(id, Arc::downgrade(&first));
         drop(all);
-        let session = self.let_in(outlet, |engine| engine.attach_beside(first.id))?;
+        let session = self.let_in(outlet, |engine| engine.attach_beside(first.local().id))?;
         Ok((session, Some(first)))
     }
 
@@ -80,7 +80,7 @@ impl Broker {
                 if hello.is_connection { Presence::Connection } else { Presence::Internal };
             self.attach_here(&hello.namespace, &principal, outlet, presence)?
         };
-        self.inner.shard.lock().engine.skip_drain(session.id);
+        self.inner.shard.lock().engine.skip_drain(session.local().id);
         Ok(session)
     }
 

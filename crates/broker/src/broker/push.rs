@@ -61,7 +61,8 @@ impl Broker {
         let principal = self.push_principal(push)?;
         let session = self.attach_as(&push.namespace, &principal, outlet, Presence::Internal)?;
         let queue = push.queue.as_deref();
-        let allowed = self.inner.shard.lock().engine.may_set_push(session.id, &push.name, queue);
+        let allowed =
+            self.inner.shard.lock().engine.may_set_push(session.local().id, &push.name, queue);
         allowed.map(|_| session)
     }
 
@@ -84,7 +85,7 @@ impl Broker {
     pub async fn pause_push(&self, push: &PushDefinition, reason: &str) -> Result<(), Refusal> {
         let principal = Arc::new(Principal::unrestricted(PUSH));
         let mut own = self.internal_session(&push.namespace, &principal, Client::default())?;
-        own.session().pause_push_because(push, reason).await
+        own.session().local_mut().pause_push_because(push, reason).await
     }
 
     /// Returns the metrics of the push subscriptions in the namespaces that `is_visible` selects.

@@ -7,8 +7,8 @@ use crate::broker::Broker;
 use crate::clock::Stopwatch;
 use crate::delivery::link::{Hello, Link};
 use crate::platform::tasks;
-use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use crate::sharding::partition::Partition;
 use courant_engine::{Principal, Refusal};
 use serde::{Deserialize, Serialize};
@@ -165,7 +165,7 @@ impl Call for FetchUsers<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { known, key } = self;
         let shard = &session.shard;
         let mut changes = shard.users.changes.subscribe();

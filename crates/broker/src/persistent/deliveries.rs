@@ -5,7 +5,7 @@
 //! written only when the connection ends or a subscription changes.
 
 use crate::session::call::Call as _;
-use crate::session::linked::consume::Configure;
+use crate::session::router::consume::Configure;
 use std::sync::Arc;
 
 use courant_engine::{Handle, Header, MessageId, Properties, Refusal};
@@ -115,7 +115,7 @@ pub struct DeliveryLog {
 
 impl DeliveryLog {
     pub(super) fn new(session: &Session, queue: &str) -> Self {
-        let head = session.record_body(queue, &Properties::NONE, b"");
+        let head = session.local().record_body(queue, &Properties::NONE, b"");
         let (appender, queue) = (session.appender(), queue.to_owned());
         Self { appender, queue, head, last_ticket: Ticket::default() }
     }
@@ -174,6 +174,6 @@ impl DeliveryLog {
 impl Session {
     /// Returns the number of live messages that were dropped on their way to this client.
     pub fn live_dropped(&self) -> u64 {
-        self.outbox.dropped()
+        self.local().outbox.dropped()
     }
 }

@@ -66,8 +66,8 @@ impl Groups {
     ) -> Result<Arc<Self>, Refusal> {
         let (session, mut members) = (writer.session(), HashMap::<_, HashSet<_>>::new());
         let queues = {
-            let engine = &session.shard.lock().engine;
-            let mut queues = engine.queues_in(&session.reporter.party.namespace);
+            let engine = &session.local().shard.lock().engine;
+            let mut queues = engine.queues_in(&session.local().reporter.party.namespace);
             let has_groups = queues.iter().any(|(_, id, _)| engine.is_durable_group(*id));
             queues.retain(|(name, ..)| has_groups && name.as_str().starts_with(STATE));
             queues
@@ -122,7 +122,11 @@ impl Index {
     fn member(&mut self, state_queue: &str) -> Result<QueueId, Refusal> {
         let session = self.writer.session();
         session.grant_queues(&[state_queue]);
-        session.shard.lock().engine.queue_of(session.id, Operation::Inspect, state_queue)
+        session.local().shard.lock().engine.queue_of(
+            session.local().id,
+            Operation::Inspect,
+            state_queue,
+        )
     }
 
     /// Removes the members whose sessions have ended, and releases the group if none is left.
@@ -130,7 +134,7 @@ impl Index {
         let session = self.writer.session();
         let Some(members) = self.members.get_mut(group) else { return Ok(()) };
         {
-            let engine = &session.shard.lock().engine;
+            let engine = &session.local().shard.lock().engine;
             members.retain(|id| engine.queue_policies(*id).is_some());
         }
         if members.is_empty() {
@@ -145,9 +149,9 @@ impl Index {
 /// that another protocol has declared.
 async fn set_lifetime(session: &mut Session, name: &str, is_kept: bool) -> Result<(), Refusal> {
     let is_group = {
-        let engine = &session.shard.lock().engine;
+        let engine = &session.local().shard.lock().engine;
         engine
-            .queue_of(session.id, Operation::Inspect, name)
+            .queue_of(session.local().id, Operation::Inspect, name)
             .is_ok_and(|id| engine.is_durable_group(id))
     };
     let settings = session.queue_policies(name, Operation::Inspect).ok();

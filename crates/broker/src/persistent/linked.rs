@@ -18,11 +18,12 @@ use crate::error::Refused;
 use crate::message::envelope;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
-use crate::session::linked::batch::{Received, put_messages, put_outcomes, read_outcome};
-use crate::session::linked::consume::LinkFormat;
-use crate::session::links::{Outcome, Way};
-use crate::session::publish::{Backpressure, Outgoing, Published};
-use crate::session::publish_mode::PublishMode;
+use crate::session::local::ShardSession;
+use crate::session::local::batch::{Received, put_messages, put_outcomes, read_outcome};
+use crate::session::local::publish::{Backpressure, Outgoing, Published};
+use crate::session::local::publish_mode::PublishMode;
+use crate::session::local::way::{Outcome, Way};
+use crate::session::router::consume::LinkFormat;
 use crate::shard::phase::Phase;
 use courant_engine::{Operation, Principal, Refusal, Topology};
 use serde::{Deserialize, Serialize};
@@ -104,7 +105,7 @@ pub(crate) struct OpenClient {
     lifetime: (u32, u64),
 }
 
-impl Call for OpenClient {
+impl Call<Session> for OpenClient {
     const NAME: &'static str = "open_client_at";
     type Reply = Result<ClientState, Refusal>;
 
@@ -119,10 +120,10 @@ impl Call for OpenClient {
     async fn run(self, session: &mut Session) -> Self::Reply {
         let Self { is_clean, lifetime } = self;
         let (persistent, _) = session.leader_state().await?;
-        let user = session.reporter.party.user.clone();
-        let id_guard = persistent.take_client_id(&session.outbox.client, &user).await?;
+        let user = session.local().reporter.party.user.clone();
+        let id_guard = persistent.take_client_id(&session.local().outbox.client, &user).await?;
         let mut state = persistent.open_client(session, &id_guard, is_clean, lifetime).await?;
-        if session.may_be_repeated() {
+        if session.local().may_be_repeated() {
             state.treat_as_new_if_empty();
         }
         session.update_client(|it| {
@@ -139,7 +140,7 @@ pub(crate) struct SetWill {
     will: Option<StoredWill>,
 }
 
-impl Call for SetWill {
+impl Call<Session> for SetWill {
     const NAME: &'static str = "set_will_at";
     type Reply = Result<Option<WillId>, Refusal>;
 
@@ -171,7 +172,7 @@ pub(crate) struct PublishRetained<'a> {
     retain: (&'a str, &'a Bytes),
 }
 
-impl Call for PublishRetained<'_> {
+impl Call<Session> for PublishRetained<'_> {
     const NAME: &'static str = "retain_at";
     type Reply = Result<Option<ByteBuf>, Refusal>;
 
@@ -186,8 +187,8 @@ impl Call for PublishRetained<'_> {
     async fn run(self, session: &mut Session) -> Self::Reply {
         let Self { message, mode, retain } = self;
         let (persistent, _) = session.leader_state().await?;
-        session.mode = PublishMode::decode(mode).0;
-        let received = Received::read(session, message).ok_or(Refusal::NotSupported)?;
+        session.local_mut().mode = PublishMode::decode(mode).0;
+        let received = Received::read(session.local_mut(), message).ok_or(Refusal::NotSupported)?;
         let (mut headers, mut stored_headers) = (received.header_buffers(), Vec::new());
         let properties = received.properties(&mut headers);
         let message = received.messages(&properties).pop().ok_or(Refusal::NotSupported)?;
@@ -195,12 +196,12 @@ impl Call for PublishRetained<'_> {
         let retain = Retain { topic: retain.0, properties };
         let retained = persistent.retained().await?;
         let earlier;
-        (session.buffers.outcome_log, earlier) = session.begin_outcome_log(1);
+        (session.local_mut().buffers.outcome_log, earlier) = session.local().begin_outcome_log(1);
         let earlier = earlier.and_then(|it| Some(it.first()?.result));
         let done = retained.publish_or_complete(session, message, retain, earlier, u64::MAX).await;
         session.forget_destinations();
         // The home finds the text of a denied message by itself.
-        session.reporter.last.take();
+        session.local().reporter.last.take();
         let Some(&result) = done?.ok().and(session.outcomes().first()) else { return Ok(None) };
         // Commit the value before the reply. The publisher stays connected through a leader
         // change, so it would not send a lost value again.
@@ -216,7 +217,7 @@ impl Call for PublishRetained<'_> {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StartReplay;
 
-impl Call for StartReplay {
+impl Call<Session> for StartReplay {
     const NAME: &'static str = "replay_start_at";
     type Reply = Result<ReplayStart, Refusal>;
 
@@ -240,7 +241,7 @@ pub(crate) struct ContinueReplay<'a> {
     pub(crate) tag: Tag,
 }
 
-impl Call for ContinueReplay<'_> {
+impl Call<Session> for ContinueReplay<'_> {
     const NAME: &'static str = "replay_step_at";
     type Reply = Result<Option<String>, Refusal>;
 
@@ -254,7 +255,8 @@ impl Call for ContinueReplay<'_> {
 
     async fn run(self, session: &mut Session) -> Self::Reply {
         let Self { step, tag } = self;
-        let (persistent, format) = (session.leader_state().await?.0, LinkFormat::new(tag, session));
+        let (persistent, format) =
+            (session.leader_state().await?.0, LinkFormat::new(tag, session.local()));
         let next = step.run(persistent.retained().await?, session, &format).await?;
         session.published().await.map(|()| next)
     }
@@ -267,7 +269,7 @@ pub(crate) struct SetMembership<'a> {
     is_member: bool,
 }
 
-impl Call for SetMembership<'_> {
+impl Call<Session> for SetMembership<'_> {
     const NAME: &'static str = "set_membership_at";
     type Reply = Result<(), Refusal>;
 
@@ -282,7 +284,7 @@ impl Call for SetMembership<'_> {
     async fn run(self, session: &mut Session) -> Self::Reply {
         let Self { queues, is_member } = self;
         let (persistent, adapter) = session.leader_state().await?;
-        let namespace = session.reporter.party.namespace.clone();
+        let namespace = session.local().reporter.party.namespace.clone();
         let queue_of = |filter: &str| adapter.group_queue(&namespace, filter);
         persistent.set_membership(session, queue_of, queues, is_member).await
     }
@@ -295,7 +297,7 @@ pub(crate) struct SetSessionExpiry<'a> {
     pub(crate) expiry_s: u32,
 }
 
-impl Call for SetSessionExpiry<'_> {
+impl Call<Session> for SetSessionExpiry<'_> {
     const NAME: &'static str = "set_session_expiry_at";
     type Reply = Result<(), Refusal>;
 
@@ -338,7 +340,7 @@ impl Call for ListTopicKeys<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.topic_keys(self.queue)
     }
 }
@@ -346,7 +348,7 @@ impl Call for ListTopicKeys<'_> {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct CheckTopics;
 
-impl Call for CheckTopics {
+impl Call<Session> for CheckTopics {
     const NAME: &'static str = "check_topics_at";
     type Reply = ();
 
@@ -379,7 +381,7 @@ impl Call for DeleteMqttState {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.permit_namespace_deletion()?;
         let root = session.shard.mqtt_state.get().and_then(Weak::upgrade);
         let root: Arc<Persistent> =
@@ -391,7 +393,7 @@ impl Call for DeleteMqttState {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct CountClients;
 
-impl Call for CountClients {
+impl Call<Session> for CountClients {
     const NAME: &'static str = "client_counts_at";
     type Reply = Result<ClientCounts, Refusal>;
 
@@ -413,7 +415,7 @@ pub(crate) struct TakeSysTurn {
     interval_ms: u64,
 }
 
-impl Call for TakeSysTurn {
+impl Call<Session> for TakeSysTurn {
     const NAME: &'static str = "take_sys_turn_at";
     type Reply = Result<bool, Refusal>;
 
@@ -452,14 +454,18 @@ impl Persistent {
         lifetime: (u32, u64),
     ) -> Result<ClientState, Refusal> {
         let state = if session.is_at_home() {
-            let state = session.call(OpenClient { is_clean, lifetime }).await??;
+            let state = session.delegate(OpenClient { is_clean, lifetime }).await??;
             session.grant_queues(&state.queues());
             state
         } else {
-            let client_id = session.outbox.client.id.clone();
+            let client_id = session.local().outbox.client.id.clone();
             ClientState::open(session, &client_id, is_clean, lifetime).await?
         };
-        id_guard.hold(&session.outbox, &session.reporter.party.user, lifetime.0 > 0);
+        id_guard.hold(
+            &session.local().outbox,
+            &session.local().reporter.party.user,
+            lifetime.0 > 0,
+        );
         id_guard.tell_will(if state.is_resumed() { Reconnect::Resumed } else { Reconnect::Clean });
         Ok(state)
     }
@@ -472,7 +478,7 @@ impl Persistent {
         will: Option<&StoredWill>,
     ) -> Result<(), Refusal> {
         if session.is_at_home() {
-            *id = session.call(SetWill { will: will.cloned() }).await??;
+            *id = session.delegate(SetWill { will: will.cloned() }).await??;
             return Ok(());
         }
         if let Some(id) = id.take() {
@@ -497,20 +503,28 @@ impl Persistent {
         if !session.is_at_home() {
             return self.retained().await?.publish(session, message, retain).await;
         }
-        let (mut encoded, mut stored, mode) = (Vec::new(), Vec::new(), session.mode.encode(true));
+        let (mut encoded, mut stored, mode) =
+            (Vec::new(), Vec::new(), session.local().mode.encode(true));
         let whole = [(&message, &Way::default(), None)];
-        let clock = &session.shard.clock;
-        put_messages(&mut encoded, &session.known, clock, (0, |_: &str| true), whole.into_iter());
+        let clock = &session.local().shard.clock;
+        put_messages(
+            &mut encoded,
+            &session.local().known,
+            clock,
+            (0, |_: &str| true),
+            whole.into_iter(),
+        );
         envelope::encode_properties(&mut stored, retain.properties);
         let retain = (retain.topic, Bytes::new(&stored));
-        session.update_linked_stake();
-        let reply =
-            session.call(PublishRetained { message: Bytes::new(&encoded), mode, retain }).await??;
+        session.router.update_linked_stake();
+        let reply = session
+            .delegate(PublishRetained { message: Bytes::new(&encoded), mode, retain })
+            .await??;
         let outcome = reply.and_then(|it| Some(read_outcome(&mut Fields(&it))?.result));
         if outcome == Some(Err(Refusal::NotAllowed)) {
-            session.recall_denial(message.to);
+            session.local_mut().recall_denial(message.to);
         }
-        session.buffers.outcomes = outcome.into_iter().collect();
+        session.local_mut().buffers.outcomes = outcome.into_iter().collect();
         Ok(outcome.map(drop).ok_or(Backpressure))
     }
 
@@ -523,7 +537,9 @@ impl Persistent {
         is_member: bool,
     ) -> Result<(), Refusal> {
         if session.is_at_home() {
-            return session.call(SetMembership { queues: (group, state_queue), is_member }).await?;
+            return session
+                .delegate(SetMembership { queues: (group, state_queue), is_member })
+                .await?;
         }
         let groups = self.groups_by(&queue_of).await?;
         if is_member {
@@ -536,7 +552,7 @@ impl Persistent {
     /// Counts the clients of all nodes.
     pub async fn client_counts(&self, session: &mut Session) -> Result<ClientCounts, Refusal> {
         if session.is_at_home() {
-            return session.call(CountClients).await?;
+            return session.delegate(CountClients).await?;
         }
         let (retained, sessions) = (self.retained().await?.count(), self.session_totals());
         Ok(ClientCounts { retained, sessions, connected: self.client_ids.connected() })
@@ -549,7 +565,7 @@ impl Persistent {
         interval_ms: u64,
     ) -> Result<bool, Refusal> {
         if session.is_at_home() {
-            return session.call(TakeSysTurn { interval_ms }).await?;
+            return session.delegate(TakeSysTurn { interval_ms }).await?;
         }
         let now_ms = session.now_ms();
         let next = |due_ms| (due_ms <= now_ms).then_some(now_ms + interval_ms - interval_ms / 20);
@@ -561,7 +577,7 @@ impl Session {
     /// Deletes the MQTT state of a namespace that is being deleted.
     #[doc(hidden)]
     pub async fn delete_mqtt_state(&mut self) -> Result<(), Refused> {
-        match self.call(DeleteMqttState).await {
+        match self.router.call(DeleteMqttState).await {
             // An earlier release has such state only in `/`.
             Err(Refusal::NotSupported) => Ok(()),
             deleted => deleted?,
@@ -569,7 +585,7 @@ impl Session {
     }
 
     fn linked_client(&mut self) -> Option<&mut LinkedClient> {
-        self.resumable.as_mut()?.mqtt_client.as_mut()?.downcast_mut()
+        self.local_mut().resumable.as_mut()?.mqtt_client.as_mut()?.downcast_mut()
     }
 
     /// Waits until the leader's adapter has started. Fails if the leader has no MQTT listener.
@@ -591,7 +607,7 @@ impl Session {
         let Some(client) = self.linked_client() else { return };
         change(client);
         let description = encode(&client.description).unwrap_or_default();
-        self.tell_home(event::MQTT_CLIENT, |out| out.extend(description));
+        self.local_mut().tell_home(event::MQTT_CLIENT, |out| out.extend(description));
     }
 
     /// Takes over the client ID and the will that a link had at an earlier leader. Those of a link
@@ -605,7 +621,8 @@ impl Session {
         if description.checks_topics {
             self.check_topics_on_delivery(drop);
         }
-        let (outbox, Hello { client_id, user, .. }) = (Arc::clone(&self.outbox), &state.hello);
+        let (outbox, Hello { client_id, user, .. }) =
+            (Arc::clone(&self.local().outbox), &state.hello);
         let Some(client) = self.linked_client().filter(|_| !state.is_closing) else { return };
         let client_ids = &client.persistent.client_ids;
         if client_ids.is_held(client_id) {
@@ -630,7 +647,7 @@ impl Session {
         let (Some(id_guard), Some(id)) = (client.id_guard.take(), client.description.will) else {
             return;
         };
-        let (will, mut phase) = (client.will.take(), self.shard.phase.subscribe());
+        let (will, mut phase) = (client.will.take(), self.local().shard.phase.subscribe());
         let state = tokio::select! {
             biased;
             // The next leader recovers the will.

@@ -1,15 +1,16 @@
 //! Keeps `QoS` 0 messages out of the queues of offline sessions, where they would displace `QoS` 1
 //! and 2 messages.
 
+use crate::session::local::ShardSession;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::session::Session;
-use crate::session::capacity::is_offline;
-use crate::session::publish::{Backpressure, DestinationId, Outgoing};
+use crate::session::local::capacity::is_offline;
+use crate::session::local::publish::{Backpressure, DestinationId, Outgoing};
 
 /// The part of a cached route that is replaced for one batch.
-struct Replaced {
+pub(crate) struct Replaced {
     version: u64,
     live_version: u64,
     durable: Arc<[u8]>,
@@ -19,9 +20,9 @@ struct Replaced {
 impl Session {
     /// Publishes one message as [`Self::publish`] does. At `QoS` 0, offline sessions do not get it.
     pub fn publish_mqtt(&mut self, message: Outgoing<'_>) -> Result<(), Backpressure> {
-        let before = std::mem::replace(&mut self.mode.skips_offline_sessions, true);
+        let before = std::mem::replace(&mut self.local_mut().mode.skips_offline_sessions, true);
         let published = self.publish(&[message], true);
-        self.mode.skips_offline_sessions = before;
+        self.local_mut().mode.skips_offline_sessions = before;
         published
     }
 
@@ -32,6 +33,19 @@ impl Session {
         batch: &(impl Iterator<Item = DestinationId> + Clone),
         publish: impl FnOnce(&mut Self) -> T,
     ) -> T {
+        let replaced = self.local_mut().leave_out_all_offline(batch);
+        let result = publish(self);
+        self.local_mut().restore_routes(batch, replaced);
+        result
+    }
+}
+
+impl ShardSession {
+    /// Removes the offline sessions from the cached routes of a batch, and returns what it replaces.
+    pub(crate) fn leave_out_all_offline(
+        &mut self,
+        batch: &(impl Iterator<Item = DestinationId> + Clone),
+    ) -> BTreeMap<u32, Replaced> {
         let (mut replaced, mut last) = (BTreeMap::new(), None);
         for to in batch.clone() {
             if last.replace(to) != Some(to)
@@ -41,9 +55,17 @@ impl Session {
                 replaced.insert(to.0, route);
             }
         }
-        let result = publish(self);
+        replaced
+    }
+
+    /// Undoes [`Self::leave_out_all_offline`], and reports the messages that were missed meanwhile.
+    pub(crate) fn restore_routes(
+        &mut self,
+        batch: &(impl Iterator<Item = DestinationId> + Clone),
+        replaced: BTreeMap<u32, Replaced>,
+    ) {
         if replaced.is_empty() {
-            return result;
+            return;
         }
         for (to, _) in batch.clone().zip(self.outcomes()).filter(|(_, outcome)| outcome.is_ok()) {
             if let Some((route, known)) = replaced.get(&to.0).zip(self.known.get(to.0 as usize)) {
@@ -61,7 +83,6 @@ impl Session {
                 }
             }
         }
-        result
     }
 
     /// Removes the offline sessions from a cached route, if it has any.

@@ -4,6 +4,7 @@
 //! the originals and clears the receipt. After a crash, the remaining receipts identify the
 //! originals that have already been published.
 
+use crate::session::local::ShardSession;
 use std::sync::Arc;
 
 use courant_engine::internal::RECEIPTS;
@@ -14,8 +15,8 @@ use crate::limits::SHARD;
 use crate::message::admission::size_of_message;
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
-use crate::session::publish::Outgoing;
-use crate::session::transaction::{TransactionError, With};
+use crate::session::local::publish::Outgoing;
+use crate::session::local::transaction::{TransactionError, With};
 use crate::sharding::messages::receipts::ShardReceipts;
 
 /// The number of receipts that are listed at a time.
@@ -49,8 +50,8 @@ impl Receipts {
     /// earlier transaction is visible to [`Self::read`].
     pub async fn confirm_ownership(&mut self) -> Result<(), Refusal> {
         let writer = self.writer.session();
-        writer.have_internal_queue(&self.queue).await?;
-        let body = writer.record_body(&self.queue, &Properties::NONE, b"");
+        writer.local_mut().have_internal_queue(&self.queue).await?;
+        let body = writer.local().record_body(&self.queue, &Properties::NONE, b"");
         writer.store_record(&self.queue, &body, None).await?;
         writer.published().await
     }
@@ -69,11 +70,16 @@ impl Receipts {
     ) -> Result<(), TransactionError> {
         let rejected = |refusal| TransactionError { place: batch.len(), refusal };
         let writer = self.writer.session();
-        let body = writer.record_body(&self.queue, &Properties::NONE, receipt);
+        let body = writer.local().record_body(&self.queue, &Properties::NONE, receipt);
         size_of_message(0, body.len()).map_err(rejected)?;
-        let route = writer.shard.lock().engine.resolve(writer.id, Publish::Queue(&self.queue));
+        let route = writer
+            .local()
+            .shard
+            .lock()
+            .engine
+            .resolve(writer.local().id, Publish::Queue(&self.queue));
         let record = Arc::new((route.map_err(rejected)?, body));
-        session.publish_with(batch, With::Record(record)).await
+        session.local_mut().publish_with(batch, With::Record(record)).await
     }
 
     /// Returns all receipts that are not empty, the oldest first. Fails if one cannot be read.
@@ -88,7 +94,7 @@ impl Receipts {
 
     /// Works like [`Self::clear`], but keeps the `count` most recent receipts.
     pub async fn keep_last(&mut self, count: usize) -> Result<(), Refusal> {
-        let mut ids = self.writer.session().receipt_ids(&self.queue).await?;
+        let mut ids = self.writer.session().local_mut().receipt_ids(&self.queue).await?;
         ids.truncate(ids.len().saturating_sub(count));
         for id in ids {
             self.writer.session().remove_record(&self.queue, id).await?;
@@ -100,7 +106,7 @@ impl Receipts {
     /// result then replaces [`Self::publish`], [`Self::read`] and [`Self::clear`], and every
     /// earlier result for this ID stops working.
     pub async fn on_all_shards(&mut self) -> Result<Option<ShardReceipts>, Refusal> {
-        let partition = self.writer.session().shard.partition.get().cloned();
+        let partition = self.writer.session().local().shard.partition.get().cloned();
         let Some(partition) = partition else { return Ok(None) };
         ShardReceipts::open(partition, self.queue.clone()).await.map(Some)
     }
@@ -111,13 +117,15 @@ impl Session {
         let records = self.read_records(queue).await?;
         // Reading skips corrupt records, and a skipped receipt would cause duplicates.
         let is_read = |id: &MessageId| records.iter().any(|record| record.id == *id);
-        if !self.receipt_ids(queue).await?.iter().all(is_read) {
+        if !self.local_mut().receipt_ids(queue).await?.iter().all(is_read) {
             return Err(Refusal::BodyUnreadable);
         }
         let receipts = records.iter().map(|record| record.payload().to_vec());
         Ok(receipts.filter(|receipt| !receipt.is_empty()).collect())
     }
+}
 
+impl ShardSession {
     pub(crate) async fn receipt_ids(&mut self, queue: &str) -> Result<Vec<MessageId>, Refusal> {
         let mut ids: Vec<MessageId> = Vec::new();
         loop {

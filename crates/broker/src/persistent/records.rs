@@ -3,6 +3,7 @@
 //! A record is a message, but it bypasses the alarms and is not counted as published or purged.
 
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::delivery::outbox::Outbox;
 use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::envelope;
 use crate::session::Session;
-use crate::session::transaction::With;
+use crate::session::local::transaction::With;
 use crate::shard::{Shard, Touched, flush};
 
 /// The number of records that are read at a time.
@@ -64,7 +65,7 @@ pub(crate) struct StoreRecords<'a> {
     records: Vec<Body>,
 }
 
-impl Call for StoreRecords<'_> {
+impl Call<Session> for StoreRecords<'_> {
     const NAME: &'static str = "store_records_at";
     type Reply = Result<Vec<Result<MessageId, Refusal>>, Refusal>;
 
@@ -79,18 +80,18 @@ impl Call for StoreRecords<'_> {
     async fn run(self, session: &mut Session) -> Self::Reply {
         let Self { queue, records } = self;
         let mut earlier = HashMap::new();
-        if session.may_be_repeated() {
+        if session.local().may_be_repeated() {
             let stored = session.read_records(queue).await?;
             earlier.extend(stored.into_iter().map(|it| (it.body, it.id)));
         }
         let (appender, mut results) = (session.appender(), Vec::new());
         for (body, ack) in records {
-            let ack = ack.map(|it| Handle { lease: session.current_lease(it.lease), ..it });
+            let ack = ack.map(|it| Handle { lease: session.local().current_lease(it.lease), ..it });
             let record = NewRecord { queue, body: &body, deadline_ms: None, ack };
             results.push(match earlier.remove(&body[..]) {
                 Some(id) => Ok(id),
                 None => appender.store(record).await.map(|(id, ticket)| {
-                    session.last_ticket = ticket;
+                    session.local_mut().last_ticket = ticket;
                     id
                 }),
             });
@@ -106,7 +107,7 @@ pub(crate) struct RemoveRecord<'a> {
     id: MessageId,
 }
 
-impl Call for RemoveRecord<'_> {
+impl Call<Session> for RemoveRecord<'_> {
     const NAME: &'static str = "remove_record_at";
     type Reply = ();
 
@@ -121,7 +122,7 @@ impl Call for RemoveRecord<'_> {
     async fn run(self, session: &mut Session) {
         let Self { queue, id } = self;
         if let Err(refusal) = session.remove_record(queue, id).await {
-            session.outbox.close(refusal);
+            session.local().outbox.close(refusal);
         }
     }
 }
@@ -212,25 +213,17 @@ impl Appender {
 }
 
 impl Session {
-    /// Returns the stored form of a record.
-    pub(crate) fn record_body(
-        &self,
-        queue: &str,
-        properties: &Properties<'_>,
-        payload: &[u8],
-    ) -> Vec<u8> {
-        let mut body = Vec::new();
-        let publisher = envelope::publisher(&self.reporter.party.user, &self.outbox.client.id);
-        envelope::encode(&mut body, (b"", queue.as_bytes()), &publisher, properties);
-        body.extend_from_slice(payload);
-        body
-    }
-
     /// Returns an object that appends records on behalf of this session.
     pub(super) fn appender(&self) -> Appender {
-        let (shard, outbox) = (Arc::clone(&self.shard), Arc::clone(&self.outbox));
-        let link = self.link_of_home().cloned();
-        Appender { shard, session: self.id, outbox, link, urgency: self.buffers.urgency() }
+        let (shard, outbox) = (Arc::clone(&self.local().shard), Arc::clone(&self.local().outbox));
+        let link = self.router.link_of_home().cloned();
+        Appender {
+            shard,
+            session: self.local().id,
+            outbox,
+            link,
+            urgency: self.local().buffers.urgency(),
+        }
     }
 
     /// Appends a record. It is on disk once [`Session::published`] returns. This fails with
@@ -243,13 +236,13 @@ impl Session {
     ) -> Result<MessageId, Refusal> {
         if self.is_at_home() {
             let mut stored = self
-                .call(StoreRecords { queue, records: vec![(ByteBuf::from(body), None)] })
+                .delegate(StoreRecords { queue, records: vec![(ByteBuf::from(body), None)] })
                 .await??;
             return stored.pop().ok_or(Refusal::NotSupported)?;
         }
         let (id, ticket) =
             self.appender().store(NewRecord { queue, body, deadline_ms, ack: None }).await?;
-        self.last_ticket = ticket;
+        self.local_mut().last_ticket = ticket;
         Ok(id)
     }
 
@@ -261,17 +254,17 @@ impl Session {
         id: MessageId,
     ) -> Result<bool, Refusal> {
         if self.is_at_home() {
-            self.notify_until_committed(&RemoveRecord { queue, id }.request());
+            self.router.notify_until_committed(&RemoveRecord { queue, id }.request());
             return Ok(true);
         }
-        let leaving = match self.take_to_move(queue, id).await {
+        let leaving = match self.local_mut().take_to_move(queue, id).await {
             Ok(leaving) => Leaving { cause: Cause::Acked, ..leaving },
             Err(Refusal::NoSuchMessage | Refusal::NoSuchQueue | Refusal::BodyUnreadable) => {
                 return Ok(false);
             }
             Err(refusal) => return Err(refusal),
         };
-        self.step(|engine, effects| engine.end_leaving(&leaving, effects))?;
+        self.local_mut().step(|engine, effects| engine.end_leaving(&leaving, effects))?;
         Ok(true)
     }
 
@@ -293,6 +286,22 @@ impl Session {
                 return Ok(all);
             }
         }
+    }
+}
+
+impl ShardSession {
+    /// Returns the stored form of a record.
+    pub(crate) fn record_body(
+        &self,
+        queue: &str,
+        properties: &Properties<'_>,
+        payload: &[u8],
+    ) -> Vec<u8> {
+        let mut body = Vec::new();
+        let publisher = envelope::publisher(&self.reporter.party.user, &self.outbox.client.id);
+        envelope::encode(&mut body, (b"", queue.as_bytes()), &publisher, properties);
+        body.extend_from_slice(payload);
+        body
     }
 
     /// Creates a shared internal queue if it is missing.

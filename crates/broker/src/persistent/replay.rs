@@ -18,8 +18,8 @@ use crate::memory::SMALL_BYTES_MAX;
 use crate::message::confirm::ConfirmLevel;
 use crate::message::destination::Destination;
 use crate::session::Session;
-use crate::session::publish::{Backpressure, Outgoing};
-use crate::session::publish_mode::OnAlarm;
+use crate::session::local::publish::{Backpressure, Outgoing};
+use crate::session::local::publish_mode::OnAlarm;
 
 /// The bytes of retained messages that are written to the outbox at a time.
 const STEP_BYTES: usize = 32 << 10;
@@ -56,7 +56,7 @@ impl Persistent {
     /// Call this after the subscriptions exist. Later values reach them like any other message.
     pub async fn replay_start(&self, session: &mut Session) -> Result<ReplayStart, Refusal> {
         if session.is_at_home() {
-            return session.call(StartReplay).await?;
+            return session.delegate(StartReplay).await?;
         }
         let retained = self.retained().await?;
         let _frozen = retained.freeze().await;
@@ -72,13 +72,15 @@ impl Persistent {
         tag: Tag,
         format: Arc<dyn LiveFormat>,
     ) -> Result<(), Refusal> {
-        let link = session.link_of_home().cloned();
+        let link = session.router.link_of_home().cloned();
         link.as_ref().inspect(|it| it.set_format(tag, Some(Arc::clone(&format))));
         let mut step = Step { replay, newer_than: 0, after: String::new() };
         for _ in 0..PASSES_MAX {
             loop {
                 let next = match link {
-                    Some(_) => session.call(ContinueReplay { step: step.clone(), tag }).await??,
+                    Some(_) => {
+                        session.delegate(ContinueReplay { step: step.clone(), tag }).await??
+                    }
                     None => step.run(self.retained().await?, session, &*format).await?,
                 };
                 let Some(after) = next else { break };
@@ -140,12 +142,12 @@ impl Step<'_> {
         let Some(first) = topics.first() else { return Ok(0) };
         let first = retained.get(first, session.now_ms());
         let reserved = first.map_or(0, |it| it.payload().len()).max(SMALL_BYTES_MAX);
-        let memory = session.outbox.reserve(reserved).await?;
+        let memory = session.local().outbox.reserve(reserved).await?;
         let frozen = retained.freeze().await;
         let (now_ms, mut bytes, mut count, mut is_blocked) = (session.now_ms(), 0, 0, false);
         let (mut out, mut key) = (Vec::new(), Vec::new());
-        let user = session.shard.lock().engine.principal_of(session.id);
-        let checked = user.filter(|_| session.outbox.on_permissions.get().is_some());
+        let user = session.local().shard.lock().engine.principal_of(session.local().id);
+        let checked = user.filter(|_| session.local().outbox.on_permissions.get().is_some());
         while let Some(topic) = topics.get(count).filter(|_| bytes < STEP_BYTES && !is_blocked) {
             let is_permitted = checked.as_ref().is_none_or(|(user, _, namespace)| {
                 swap(topic.as_bytes(), &mut key);
@@ -162,9 +164,9 @@ impl Step<'_> {
             }
             count += usize::from(!is_blocked);
         }
-        session.outbox.notice(&out);
+        session.local().outbox.notice(&out);
         drop((out, frozen));
-        session.outbox.flush();
+        session.local().outbox.flush();
         drop(memory);
         if is_blocked {
             session.room().await;
@@ -197,9 +199,10 @@ impl Step<'_> {
             let to = session.destination(Destination::Queue(queue));
             let copy =
                 Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable: true };
-            let on_alarm = std::mem::replace(&mut session.mode.on_alarm, OnAlarm::Reject);
+            let on_alarm =
+                std::mem::replace(&mut session.local_mut().mode.on_alarm, OnAlarm::Reject);
             let _ = session.publish(&[copy], true);
-            session.mode.on_alarm = on_alarm;
+            session.local_mut().mode.on_alarm = on_alarm;
             match session.outcomes().first() {
                 None => return Ok(Err(Backpressure)),
                 Some(Ok(_)) => return Ok(Ok(())),
@@ -218,7 +221,7 @@ impl Step<'_> {
 async fn await_reader(session: &Session) -> Result<(), Refusal> {
     // There may be very many steps, and other clients need the thread too.
     tokio::task::yield_now().await;
-    let outbox = &session.outbox;
+    let outbox = &session.local().outbox;
     if outbox.pressure() > STEP_BYTES {
         // Under constant traffic, the outbox may never be empty.
         let _ = tokio::time::timeout(EMPTY_WITHIN, outbox.emptied()).await;

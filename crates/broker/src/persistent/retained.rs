@@ -19,7 +19,7 @@ use crate::persistent::extension::MqttExtension;
 use crate::platform::tasks;
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
-use crate::session::publish::{Backpressure, Outgoing, Published};
+use crate::session::local::publish::{Backpressure, Outgoing, Published};
 
 /// The most memory that retained messages take, unless the broker has little memory.
 const BYTES_MAX: u64 = 256 << 20;
@@ -48,7 +48,7 @@ struct Writer {
 
 /// Removes replaced messages from the queue, except those that are not committed yet.
 async fn remove_committed(writer: &mut Session, ids: &mut Vec<MessageId>) -> Result<(), Refusal> {
-    let applied = writer.shard.lock().applied_seq;
+    let applied = writer.local().shard.lock().applied_seq;
     for id in ids.iter().filter(|it| it.seq <= applied) {
         writer.remove_record(RETAINED, *id).await?;
     }
@@ -158,7 +158,7 @@ impl Retained {
         }
         let bytes_max =
             usize::try_from(crate::memory::default_or_part(BYTES_MAX, 2)).unwrap_or(usize::MAX);
-        session.buffers.defers_sync = true;
+        session.local_mut().buffers.defers_sync = true;
         let writer = Mutex::new(Writer { session: writer, replaced: Vec::new() });
         let retained = Arc::new(Self { writer, topics: RwLock::new(topics), bytes_max });
         let weak = Arc::downgrade(&retained);
@@ -219,20 +219,20 @@ impl Retained {
     ) -> Result<Result<(), Backpressure>, Refusal> {
         let Writer { session: writer, replaced } = &mut *self.writer.lock().await;
         let (writer, is_deletion) = (writer.session(), message.payload.is_empty());
-        let body = writer.record_body(RETAINED, retain.properties, message.payload);
-        if !is_deletion && session.may_publish_to(message.to) {
+        let body = writer.local().record_body(RETAINED, retain.properties, message.payload);
+        if !is_deletion && session.local().may_publish_to(message.to) {
             if earlier.is_none() {
                 self.check_capacity(writer, retain.topic, &body)?;
             }
-            writer.have_internal_queue(RETAINED).await?;
+            writer.local_mut().have_internal_queue(RETAINED).await?;
         }
         if let Some(outcome) = earlier {
-            session.buffers.outcomes = vec![outcome];
+            session.local_mut().buffers.outcomes = vec![outcome];
             version = outcome.ok().and_then(|it| it.id).map_or(version, |id| id.seq);
         } else {
-            session.buffers.defers_sync = message.is_durable;
+            session.local_mut().buffers.defers_sync = message.is_durable;
             let published = session.publish_mqtt(message);
-            session.buffers.defers_sync = false;
+            session.local_mut().buffers.defers_sync = false;
             let Ok(()) = published else { return Ok(published) };
         }
         let is_accepted = match session.outcomes().first() {
@@ -263,7 +263,7 @@ impl Retained {
         }
         // If this request for a sync fails, the timer of the WAL makes one.
         if message.is_durable || replaced.len() >= limit {
-            let _ = writer.shard.append(Urgency::Now, Purpose::Upkeep, &mut |_| ());
+            let _ = writer.local().shard.append(Urgency::Now, Purpose::Upkeep, &mut |_| ());
         }
         if replaced.len() >= limit {
             writer.published().await?;
@@ -274,7 +274,7 @@ impl Retained {
 
     /// At the limit, a message may still replace one that is at least as large.
     fn check_capacity(&self, writer: &Session, topic: &str, body: &[u8]) -> Result<(), Refusal> {
-        if writer.shard.is_disk_short() {
+        if writer.local().shard.is_disk_short() {
             return Err(Refusal::DiskFull);
         }
         let mut topics = self.topics.write();

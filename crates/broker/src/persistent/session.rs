@@ -190,17 +190,21 @@ impl ClientState {
         let mut state = new();
         session.grant_queues(&state.queues());
         let exists = state.queues().map(|queue| session.inspect(queue).is_ok());
-        let user = session.reporter.party.user.clone();
+        let user = session.local().reporter.party.user.clone();
         if exists == [true; 2] {
             state.load(session).await?;
         }
         if let Some((owner, _)) = state.owner.as_ref().filter(|it| !it.0.is_empty() && it.0 != user)
         {
-            let namespace = &session.reporter.party.namespace;
+            let namespace = &session.local().reporter.party.namespace;
             if !state.is_owner_stored
-                || !session.shard.authenticator().directory().is_removed(owner)
+                || !session.local().shard.authenticator().directory().is_removed(owner)
             {
-                report_foreign_id(&session.shard, &session.outbox.client, (&user, namespace));
+                report_foreign_id(
+                    &session.local().shard,
+                    &session.local().outbox.client,
+                    (&user, namespace),
+                );
                 return Err(Refusal::NotAllowed);
             }
             tracing::warn!(client_id, owner, user, "replacing the MQTT session of a removed user");
@@ -368,7 +372,11 @@ impl ClientState {
             let has_message = match progress {
                 Progress::Queued if !sent.shared.is_empty() => true,
                 Progress::Queued => {
-                    let next = session.see(&self.queue, (sent.seq.saturating_sub(1), 1), false);
+                    let next = session.local_mut().see(
+                        &self.queue,
+                        (sent.seq.saturating_sub(1), 1),
+                        false,
+                    );
                     let next = next.await?.messages;
                     next.iter().any(|it| it.seq == sent.seq && it.conditions.deadline_ms > now_ms)
                 }
@@ -406,7 +414,8 @@ impl ClientState {
         let old = self.filters.iter().filter(|(_, (_, record))| record.is_none());
         let old: Vec<_> = old.map(|(filter, (options, _))| (filter.clone(), *options)).collect();
         let owner = self.owner.as_ref().map_or("", |(owner, _)| owner);
-        let is_stored = session.shard.authenticator().directory().stored.users.contains_key(&*user);
+        let is_stored =
+            session.local().shard.authenticator().directory().stored.users.contains_key(&*user);
         if !self.is_persistent
             || old.is_empty() && owner == user && is_stored == self.is_owner_stored
         {
@@ -430,11 +439,11 @@ impl ClientState {
         record: &SessionRecord,
     ) -> Result<MessageId, Refusal> {
         let payload = serde_json::to_vec(record).unwrap_or_default();
-        let body = session.record_body(&self.state_queue, &Properties::NONE, &payload);
+        let body = session.local().record_body(&self.state_queue, &Properties::NONE, &payload);
         // The filters of one SUBSCRIBE share a sync.
-        session.buffers.defers_sync = matches!(record, SessionRecord::Subscription(_));
+        session.local_mut().buffers.defers_sync = matches!(record, SessionRecord::Subscription(_));
         let stored = session.store_record(&self.state_queue, &body, None).await;
-        session.buffers.defers_sync = false;
+        session.local_mut().buffers.defers_sync = false;
         stored
     }
 
@@ -530,7 +539,7 @@ impl ClientState {
         let own = own.encode();
         let extension = Some((MqttExtension::PROTOCOL, &own[..]));
         let properties = Properties { extension, ..Properties::NONE };
-        let body = session.record_body(&self.state_queue, &properties, b"");
+        let body = session.local().record_body(&self.state_queue, &properties, b"");
         session.store_record(&self.state_queue, &body, None).await
     }
 
@@ -576,7 +585,7 @@ impl ClientState {
 
     /// Changes how long the session outlives its connection. Other queue settings stay as they are.
     pub async fn set_expiry(&self, session: &mut Session, expiry_s: u32) -> Result<(), Refusal> {
-        session.call(SetSessionExpiry { queues: self.queues(), expiry_s }).await?
+        session.delegate(SetSessionExpiry { queues: self.queues(), expiry_s }).await?
     }
 
     /// Deletes the session with its messages.

@@ -105,9 +105,12 @@ impl Wills {
             value: Value::Int(at_ms.cast_signed()),
         }));
         let headers = &headers;
-        let body =
-            session.record_body(WILLS, &Properties { headers, ..Properties::NONE }, &will.packet);
-        let stored = match session.have_internal_queue(WILLS).await {
+        let body = session.local().record_body(
+            WILLS,
+            &Properties { headers, ..Properties::NONE },
+            &will.packet,
+        );
+        let stored = match session.local_mut().have_internal_queue(WILLS).await {
             Ok(()) => session.store_record(WILLS, &body, None).await,
             Err(refusal) => Err(refusal),
         };

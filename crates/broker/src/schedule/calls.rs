@@ -4,9 +4,9 @@ use super::{Definition, Missed, ScheduleChange, message_of, outgoing};
 use crate::error::Refused;
 use crate::message::destination::Destination;
 use crate::message::envelope;
-use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
-use crate::session::transaction::{Run, With};
+use crate::session::local::ShardSession;
+use crate::session::local::transaction::{Run, With};
 use courant_engine::{Name, Refusal};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -60,7 +60,7 @@ impl Call for SetSchedule<'_> {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { name, change } = self;
         let SentChange { cron, zone, missed, paused, to, ttl_ms, message: body } = change;
         let envelope = body.as_ref().and_then(|it| envelope::decode(it));
@@ -90,7 +90,7 @@ impl Call for ReadScheduleMessage<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { name } = self;
         session.shard.lock().engine.namespace_for(session.id, name)?;
         let (_, schedule) = session.schedule(name)?.ok_or(Refusal::NoSuchSchedule)?;
@@ -115,7 +115,7 @@ impl Call for EndSchedule<'_> {
         Repeat::MissingIsDone
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { name } = self;
         let _change = Arc::clone(&session.shard.schedule_changes).read_owned().await;
         let id = session.id;
@@ -143,7 +143,7 @@ impl Call for RunSchedule<'_> {
         Repeat::Fail
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { name } = self;
         let about = |refusal| Refused::about(refusal, name);
         let there = session.schedule(name).map_err(about)?;

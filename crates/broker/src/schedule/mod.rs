@@ -19,7 +19,8 @@ use crate::schedule::calls::ReadScheduleMessage;
 use crate::schedule::calls::RunSchedule;
 use crate::schedule::calls::SetSchedule;
 use crate::session::Session;
-use crate::session::publish::Outgoing;
+use crate::session::local::ShardSession;
+use crate::session::local::publish::Outgoing;
 use crate::shard::Shard;
 use crate::shard::state::State;
 use crate::stats::audit::Audit;
@@ -211,10 +212,44 @@ impl Session {
         name: &str,
         change: &ScheduleChange<'_>,
     ) -> Result<(), Refused> {
-        let stored = self.call(SetSchedule { name, change: change.into() }).await;
+        let stored = self.router.call(SetSchedule { name, change: change.into() }).await;
         stored.map_err(|refusal| Refused::about(refusal, name))?
     }
 
+    /// Returns the message that a schedule publishes. Requires the configure permission for the
+    /// schedule.
+    pub async fn schedule_message(&mut self, name: &str) -> Result<ScheduleMessage, Refusal> {
+        let body = self.router.call(ReadScheduleMessage { name }).await??.into_vec();
+        Ok(ScheduleMessage { body })
+    }
+
+    /// Deletes a schedule.
+    pub async fn end_schedule(&mut self, name: &str) -> Result<(), Refusal> {
+        self.router.call(EndSchedule { name }).await?
+    }
+
+    /// Publishes a schedule's message once, immediately, even if the schedule is paused. This does
+    /// not affect its run times. Requires the publish permission for the destination.
+    pub async fn run_schedule(&mut self, name: &str) -> Result<(), Refused> {
+        self.router
+            .call(RunSchedule { name })
+            .await
+            .map_err(|refusal| Refused::about(refusal, name))?
+    }
+
+    /// Lists up to `count` schedules whose names follow `after`, sorted by name, and returns
+    /// whether there are more. Only schedules that the session may inspect in its namespace are
+    /// included. In a cluster with several shards, this lists only those of the session's shard.
+    pub fn schedules(
+        &self,
+        after: Option<&str>,
+        count: usize,
+    ) -> Result<(Vec<ScheduleReport>, bool), Refusal> {
+        self.local().schedules(after, count)
+    }
+}
+
+impl ShardSession {
     pub(crate) async fn store_schedule(
         &mut self,
         name: &str,
@@ -258,13 +293,6 @@ impl Session {
         Ok(())
     }
 
-    /// Returns the message that a schedule publishes. Requires the configure permission for the
-    /// schedule.
-    pub async fn schedule_message(&mut self, name: &str) -> Result<ScheduleMessage, Refusal> {
-        let body = self.call(ReadScheduleMessage { name }).await??.into_vec();
-        Ok(ScheduleMessage { body })
-    }
-
     pub(crate) async fn template_of(&self, schedule: &Schedule) -> Result<Vec<u8>, Refusal> {
         let (shard, template) = (Arc::clone(&self.shard), schedule.template);
         tasks::blocking(move || shard.body_of(template, true)).await
@@ -300,21 +328,9 @@ impl Session {
         Ok(ticket)
     }
 
-    /// Deletes a schedule.
-    pub async fn end_schedule(&mut self, name: &str) -> Result<(), Refusal> {
-        self.call(EndSchedule { name }).await?
-    }
-
-    /// Publishes a schedule's message once, immediately, even if the schedule is paused. This does
-    /// not affect its run times. Requires the publish permission for the destination.
-    pub async fn run_schedule(&mut self, name: &str) -> Result<(), Refused> {
-        self.call(RunSchedule { name }).await.map_err(|refusal| Refused::about(refusal, name))?
-    }
-
     /// Lists up to `count` schedules whose names follow `after`, sorted by name, and returns
-    /// whether there are more. Only schedules that the session may inspect in its namespace are
-    /// included. In a cluster with several shards, this lists only those of the session's shard.
-    pub fn schedules(
+    /// whether there are more.
+    pub(crate) fn schedules(
         &self,
         after: Option<&str>,
         count: usize,
@@ -390,7 +406,7 @@ pub(crate) fn message_of<'a>(
 }
 
 pub(crate) fn outgoing<'a>(
-    to: crate::session::publish::DestinationId,
+    to: crate::session::local::publish::DestinationId,
     properties: &'a Properties<'a>,
     payload: &'a [u8],
 ) -> Outgoing<'a> {

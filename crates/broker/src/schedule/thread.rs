@@ -10,7 +10,7 @@ use crate::jobs::shutdown::Shutdown;
 use crate::schedule::calendar::Calendar;
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
-use crate::session::transaction::{Run, With};
+use crate::session::local::transaction::{Run, With};
 use crate::shard::Shard;
 use crate::sharding::messages::keyed::Sent;
 use crate::sharding::messages::schedules::{Finished, Key, Runs};
@@ -264,7 +264,7 @@ pub(crate) fn run(shard: &Shard, shutdown: &Shutdown, open_session: &OpenSession
             let sent = if one.sent.0 == done_ms { one.sent.1 } else { Sent::default() };
             let result = match session {
                 Ok(mut session) => {
-                    let remote = session.session().remote_shard_for(&one.definition);
+                    let remote = session.session().local().remote_shard_for(&one.definition);
                     if let Some((runs, remote)) = runs.as_mut().zip(remote) {
                         runs.start((session, remote), (&one.definition, one.template), run, sent);
                         continue;
@@ -307,7 +307,7 @@ fn publish(shard: &Shard, session: &mut Session, one: &Known, run: Run) -> Resul
     let (mut headers, times) = (Vec::new(), (run.done_ms, shard.clock.now_ms()));
     let (properties, payload) = message_of(&body, &one.definition, times, &mut headers);
     let outgoing = outgoing(to, &properties, payload);
-    match session.publish_at_once(&[outgoing], With::Run(run)) {
+    match session.local_mut().publish_at_once(&[outgoing], With::Run(run)) {
         Ok(done) => done.map_err(|undone| undone.refusal),
         Err(_) => Err(Refusal::TooManyInFlight),
     }

@@ -4,7 +4,7 @@
 //! to it, and what it does. `cluster/link/registry.rs` lists all calls, and each has a fixture in
 //! `tests/links`.
 
-use super::Session;
+use super::local::ShardSession;
 use crate::delivery::link::{Reply, Request};
 pub(crate) use courant_wire::admin::Repeat;
 use serde::Serialize;
@@ -25,7 +25,10 @@ pub(crate) enum Place<'a> {
 
 /// An operation on one shard. The order and the types of the struct's fields are part of the
 /// protocol between nodes.
-pub(crate) trait Call: Serialize + Send + Sized {
+///
+/// A few operations combine others on a leader, such as the admin request of a home. They implement
+/// `Call<Session>`, and are started with `Session::delegate`.
+pub(crate) trait Call<On: Send = ShardSession>: Serialize + Send + Sized {
     /// The name in that protocol, which must never change.
     const NAME: &'static str;
     type Reply: Reply;
@@ -35,10 +38,10 @@ pub(crate) trait Call: Serialize + Send + Sized {
     /// Returns what a new leader does if the previous one may have run this call.
     fn repeat(&self) -> Repeat;
 
-    fn run(self, session: &mut Session) -> impl Future<Output = Self::Reply> + Send;
+    fn run(self, session: &mut On) -> impl Future<Output = Self::Reply> + Send;
 
     /// Runs a call that has arrived on a link, in case its reply has to carry more.
-    fn run_for_link(self, session: &mut Session) -> impl Future<Output = Self::Reply> + Send {
+    fn run_for_link(self, session: &mut On) -> impl Future<Output = Self::Reply> + Send {
         self.run(session)
     }
 

@@ -1,17 +1,18 @@
 //! Changes of the topology: declarations, bindings and deletions.
 
 use super::Session;
-use crate::session::call::{Call, Place, Repeat};
+use super::call::{Call, Place, Repeat};
+use super::local::ShardSession;
 use crate::sharding::partition::Boxed;
 use crate::stats::audit::Audit;
-use courant_engine::SentTopology;
 use courant_engine::Topology::{
     Bind, ChangeQueue, DeclareExchange, DeclareNamespace, DeclareQueue, DeclareQueueWith,
     DeleteExchange, DeleteQueue, Unbind,
 };
 use courant_engine::{
     Admission, BindTo, Effects, Engine, ExchangeKind, ExchangeOptions, Operation, Overflow,
-    QueueCounts, QueueOptions, QueuePolicies, QueueRole, Record, Refusal, Topology, WRITTEN_FORMAT,
+    QueueCounts, QueueOptions, QueuePolicies, QueueRole, Record, Refusal, SentTopology, Topology,
+    WRITTEN_FORMAT,
 };
 use courant_storage::{Purpose, Ticket, Urgency};
 use futures_util::FutureExt as _;
@@ -27,18 +28,141 @@ impl Session {
     /// Changes the topology and waits until the change is committed. If the WAL has too much data
     /// in flight, this first waits for capacity.
     pub async fn change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
-        self.call_retrying(ChangeTopology { change: request.into() }).await?
+        self.router.call_retrying(ChangeTopology { change: request.into() }).await?
     }
 
+    /// Commits the deletions of this shard's unused auto-delete queues and exchanges, unless the
+    /// disk is full. A client could otherwise declare an exchange just before it ends. Each
+    /// deletion can leave another exchange unused, so there are up to `CASCADE_MAX` rounds.
+    #[doc(hidden)]
+    pub fn commit_deletions(&mut self) -> Boxed<'_, ()> {
+        self.local_mut().commit_deletions()
+    }
+
+    /// Like `change`, for an internal queue. The change may not take effect before
+    /// [`Self::finish_changes`], so that several can share a sync.
+    #[doc(hidden)]
+    pub async fn start_change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
+        if self.is_sharded() {
+            return self.router.call(ChangeTopology { change: request.into() }).await?;
+        }
+        let mut audit = Audit::new(&self.local().reporter.party);
+        match self
+            .local_mut()
+            .retry_append(|it| it.begin_change(request, Urgency::Soon, &mut audit))
+            .await
+        {
+            // A built-in exchange is created on first use.
+            Err(Refusal::NoSuchExchange) => Box::pin(self.change(request)).await,
+            started => started.map(|ticket| {
+                self.local_mut().last_ticket = ticket.unwrap_or(self.local().last_ticket)
+            }),
+        }
+    }
+
+    /// Syncs the session's changes and records, and waits until they have taken effect.
+    #[doc(hidden)]
+    pub async fn finish_changes(&self) -> Result<(), Refusal> {
+        if self.published().now_or_never().is_none() {
+            // If the WAL rejects this, its timer starts the sync.
+            let _ = self.local().shard.log_settles(&mut self.local().shard.lock(), Urgency::Now);
+        }
+        self.published().await
+    }
+
+    /// Generates a queue name that is not in use and will never be generated again. It is one for
+    /// which [`Self::suits_new_queue`] is true, if there is any.
+    pub fn give_queue_name(&self) -> String {
+        self.local().give_queue_name()
+    }
+
+    /// Returns true if a generated name belongs to this shard, or on a home to one with a leader.
+    #[doc(hidden)]
+    pub fn suits_new_queue(&self, name: &str) -> bool {
+        self.local().suits_new_queue(name)
+    }
+
+    /// Creates a queue, or verifies that it has the settings that differ from their defaults.
+    /// Returns the queue's name. If `name` is empty, the broker generates a unique one.
+    ///
+    /// A queue that was created without settings receives these. An operator's change stays.
+    pub async fn declare_queue(
+        &mut self,
+        name: &str,
+        options: QueueOptions,
+    ) -> Result<String, Refusal> {
+        let name = if name.is_empty() { self.give_queue_name() } else { name.to_owned() };
+        match self.change(Topology::DeclareQueue(&name, options)).await {
+            Err(Refusal::DeclaredOtherwise) => self.define_queue(&name, options.into()).await?,
+            declared => declared?,
+        }
+        Ok(name)
+    }
+
+    /// Like `declare_queue`, but accepts all queue settings.
+    pub async fn declare_queue_with(
+        &mut self,
+        name: &str,
+        policies: &QueuePolicies,
+    ) -> Result<String, Refusal> {
+        let name = if name.is_empty() { self.give_queue_name() } else { name.to_owned() };
+        match self.change(Topology::DeclareQueueWith(&name, policies)).await {
+            Err(Refusal::DeclaredOtherwise) => self.define_queue(&name, policies.clone()).await?,
+            declared => declared?,
+        }
+        Ok(name)
+    }
+
+    /// Gives a queue the further settings of a declaration.
+    fn define_queue<'a>(
+        &'a mut self,
+        name: &'a str,
+        declared: QueuePolicies,
+    ) -> Boxed<'a, Result<(), Refusal>> {
+        Box::pin(async move {
+            // The SDKs declare a TTL for every result, which must not reach a user's own queue.
+            if QueueRole::of_name(name) == QueueRole::Results {
+                return Err(Refusal::DeclaredOtherwise);
+            }
+            // This waits for a queue that another client is still creating.
+            let QueueOptions { durable, exclusive, auto_delete, .. } = declared.options;
+            let plain = QueueOptions { durable, exclusive, auto_delete, ..QueueOptions::default() };
+            self.change(Topology::DeclareQueue(name, plain)).await?;
+            let current = self.routed().queue_policies(name, Operation::Configure).await;
+            let current = current.map_err(|refusal| match refusal {
+                Refusal::NotAllowed => Refusal::DeclaredOtherwise,
+                other => other,
+            })?;
+            if declared.differing(&current).is_none() {
+                return Ok(());
+            }
+            let all = current.defined_by(&declared).ok_or(Refusal::DeclaredOtherwise)?;
+            // Only an operator may put the messages that are already there at risk.
+            let (counts, applied) = self.routed().probe_queue(name).await?;
+            if may_remove(&counts, &current, &applied, &all) {
+                return Err(Refusal::DeclaredOtherwise);
+            }
+            self.change(Topology::ChangeQueue(name, &all)).await
+        })
+    }
+
+    /// Creates a topic, or verifies that it exists.
+    pub async fn declare_topic(&mut self, name: &str) -> Result<(), Refusal> {
+        self.change(Topology::DeclareExchange(name, ExchangeOptions::of(ExchangeKind::Fanout)))
+            .await
+    }
+}
+
+impl ShardSession {
     /// Makes a change whose name belongs to this shard, and waits until it is committed.
-    async fn make_change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
+    pub(crate) async fn make_change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
         if self.is_sharded() {
             return self.change_among_shards(request).await;
         }
         if let Topology::Bind { exchange, to, .. } = request {
-            self.provide(exchange).await?;
+            self.provide_own(exchange).await?;
             if let BindTo::Exchange(name) = to {
-                self.provide(name).await?;
+                self.provide_own(name).await?;
             }
         }
         self.change_one(request).await?;
@@ -52,10 +176,8 @@ impl Session {
     }
 
     /// Commits the deletions of this shard's unused auto-delete queues and exchanges, unless the
-    /// disk is full. A client could otherwise declare an exchange just before it ends. Each
-    /// deletion can leave another exchange unused, so there are up to `CASCADE_MAX` rounds.
-    #[doc(hidden)]
-    pub fn commit_deletions(&mut self) -> Boxed<'_, ()> {
+    /// disk is full.
+    pub(crate) fn commit_deletions(&mut self) -> Boxed<'_, ()> {
         Box::pin(async move {
             for _ in 0..CASCADE_MAX {
                 if !self.shard.lock().engine.has_pending_deletions() {
@@ -65,31 +187,6 @@ impl Session {
                 _ = self.outbox.committed(ticket).await;
             }
         })
-    }
-
-    /// Like `change`, for an internal queue. The change may not take effect before
-    /// [`Self::finish_changes`], so that several can share a sync.
-    #[doc(hidden)]
-    pub async fn start_change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
-        if self.is_sharded() {
-            return self.call(ChangeTopology { change: request.into() }).await?;
-        }
-        let mut audit = Audit::new(&self.reporter.party);
-        match self.retry_append(|it| it.begin_change(request, Urgency::Soon, &mut audit)).await {
-            // A built-in exchange is created on first use.
-            Err(Refusal::NoSuchExchange) => Box::pin(self.change(request)).await,
-            started => started.map(|ticket| self.last_ticket = ticket.unwrap_or(self.last_ticket)),
-        }
-    }
-
-    /// Syncs the session's changes and records, and waits until they have taken effect.
-    #[doc(hidden)]
-    pub async fn finish_changes(&self) -> Result<(), Refusal> {
-        if self.published().now_or_never().is_none() {
-            // If the WAL rejects this, its timer starts the sync.
-            let _ = self.shard.log_settles(&mut self.shard.lock(), Urgency::Now);
-        }
-        self.published().await
     }
 
     /// Checks that all members of a cluster can store the definition of `name` as it was written.
@@ -221,9 +318,8 @@ impl Session {
         audit.end(self.outbox.committed(ticket).await).map(|()| has_any)
     }
 
-    /// Generates a queue name that is not in use and will never be generated again. It is one for
-    /// which [`Self::suits_new_queue`] is true, if there is any.
-    pub fn give_queue_name(&self) -> String {
+    /// Generates a queue name that is not in use and will never be generated again.
+    pub(crate) fn give_queue_name(&self) -> String {
         let home = self.shard.partition.get().filter(|it| it.is_home());
         let suffix = home.map(|it| format!(".{:x}", it.shards.node())).unwrap_or_default();
         let generate = || self.shard.lock().engine.give_queue_name() + &suffix;
@@ -232,83 +328,12 @@ impl Session {
     }
 
     /// Returns true if a generated name belongs to this shard, or on a home to one with a leader.
-    #[doc(hidden)]
-    pub fn suits_new_queue(&self, name: &str) -> bool {
+    pub(crate) fn suits_new_queue(&self, name: &str) -> bool {
         let namespace = &self.reporter.party.namespace;
         match self.shard.partition.get().filter(|it| it.is_home()) {
             Some(home) => self.has_leader(home.owner(namespace, name)),
             None => self.shard.lock().engine.check_new_name(namespace, name).is_ok(),
         }
-    }
-
-    /// Creates a queue, or verifies that it has the settings that differ from their defaults.
-    /// Returns the queue's name. If `name` is empty, the broker generates a unique one.
-    ///
-    /// A queue that was created without settings receives these. An operator's change stays.
-    pub async fn declare_queue(
-        &mut self,
-        name: &str,
-        options: QueueOptions,
-    ) -> Result<String, Refusal> {
-        let name = if name.is_empty() { self.give_queue_name() } else { name.to_owned() };
-        match self.change(Topology::DeclareQueue(&name, options)).await {
-            Err(Refusal::DeclaredOtherwise) => self.define_queue(&name, options.into()).await?,
-            declared => declared?,
-        }
-        Ok(name)
-    }
-
-    /// Like `declare_queue`, but accepts all queue settings.
-    pub async fn declare_queue_with(
-        &mut self,
-        name: &str,
-        policies: &QueuePolicies,
-    ) -> Result<String, Refusal> {
-        let name = if name.is_empty() { self.give_queue_name() } else { name.to_owned() };
-        match self.change(Topology::DeclareQueueWith(&name, policies)).await {
-            Err(Refusal::DeclaredOtherwise) => self.define_queue(&name, policies.clone()).await?,
-            declared => declared?,
-        }
-        Ok(name)
-    }
-
-    /// Gives a queue the further settings of a declaration.
-    fn define_queue<'a>(
-        &'a mut self,
-        name: &'a str,
-        declared: QueuePolicies,
-    ) -> Boxed<'a, Result<(), Refusal>> {
-        Box::pin(async move {
-            // The SDKs declare a TTL for every result, which must not reach a user's own queue.
-            if QueueRole::of_name(name) == QueueRole::Results {
-                return Err(Refusal::DeclaredOtherwise);
-            }
-            // This waits for a queue that another client is still creating.
-            let QueueOptions { durable, exclusive, auto_delete, .. } = declared.options;
-            let plain = QueueOptions { durable, exclusive, auto_delete, ..QueueOptions::default() };
-            self.change(Topology::DeclareQueue(name, plain)).await?;
-            let current = self.routed().queue_policies(name, Operation::Configure).await;
-            let current = current.map_err(|refusal| match refusal {
-                Refusal::NotAllowed => Refusal::DeclaredOtherwise,
-                other => other,
-            })?;
-            if declared.differing(&current).is_none() {
-                return Ok(());
-            }
-            let all = current.defined_by(&declared).ok_or(Refusal::DeclaredOtherwise)?;
-            // Only an operator may put the messages that are already there at risk.
-            let (counts, applied) = self.routed().probe_queue(name).await?;
-            if may_remove(&counts, &current, &applied, &all) {
-                return Err(Refusal::DeclaredOtherwise);
-            }
-            self.change(Topology::ChangeQueue(name, &all)).await
-        })
-    }
-
-    /// Creates a topic, or verifies that it exists.
-    pub async fn declare_topic(&mut self, name: &str) -> Result<(), Refusal> {
-        self.change(Topology::DeclareExchange(name, ExchangeOptions::of(ExchangeKind::Fanout)))
-            .await
     }
 }
 
@@ -370,7 +395,7 @@ impl Call for ChangeTopology<'_> {
         }
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.make_change(self.change.get()).await
     }
 }

@@ -1,21 +1,22 @@
 //! Sessions for background work that outlives the connection that requested it.
 
+use super::Session;
+use super::local::ShardSession;
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Discard;
-use crate::session::Session;
 use crate::shard::Shard;
 use courant_engine::{Presence, Principal, Refusal};
 use std::sync::{Arc, Weak};
 
-impl Session {
+impl ShardSession {
     /// Starts a session with this one's user and namespace, but without its connection. The user's
     /// current permissions apply to it, and it is not listed as a connection.
-    pub(crate) fn detached(&self) -> Result<Self, Refusal> {
+    pub(crate) fn detached(&self) -> Result<Session, Refusal> {
         self.detached_as(None)
     }
 
     /// Like [`Self::detached`], with the permissions of another user if one is given.
-    pub(crate) fn detached_as(&self, other: Option<Arc<Principal>>) -> Result<Self, Refusal> {
+    pub(crate) fn detached_as(&self, other: Option<Arc<Principal>>) -> Result<Session, Refusal> {
         let shard = &self.shard;
         let outlet = Box::new(Discard(self.outbox.client().clone()));
         let (alarms, now_ms) = (Arc::clone(&shard.alarms), shard.clock.now_ms());
@@ -43,8 +44,9 @@ impl Session {
         };
         let (jobs, account) = (Arc::clone(&self.jobs), Arc::clone(&self.account));
         let max = self.in_flight_bytes_max;
-        let mut session = Self::new(Arc::clone(shard), jobs, id, reporter, outbox, account, max);
-        session.enable_links(None);
+        let local = Self::new(Arc::clone(shard), jobs, id, reporter, outbox, account, max);
+        let mut session = Session::new(local);
+        session.router.enable_links(None);
         Ok(session)
     }
 }

@@ -1,13 +1,13 @@
 //! In-process sessions, which use the broker's queues directly instead of through a protocol.
 
+use super::Session;
+use super::local::publish::Outgoing;
+use super::local::subscribe::Subscribed;
 use crate::delivery::client_info::Client;
 use crate::delivery::outlet::{Flush, Message, Outlet, Tag};
 use crate::limits::{OUTBOX_BYTES_MAX, OUTBOX_BYTES_MIN};
 use crate::message::confirm::{Confirm, ConfirmLevel};
 use crate::message::destination::Destination;
-use crate::session::Session;
-use crate::session::publish::Outgoing;
-use crate::session::subscribe::Subscribed;
 use crate::stats::alarm::Alarm;
 use courant_engine::{
     Cause, Handle, MessageId, Properties, QueueOptions, Refusal, Selector, SubscribeOptions,

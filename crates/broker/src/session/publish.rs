@@ -1,315 +1,374 @@
-//! Publishing. Each batch of messages takes the shard's lock once and makes one WAL append.
+//! Publishing and transactions.
 
-use crate::clock;
+use super::Session;
+use super::local::output::Confirms;
+use super::local::publish::{Backpressure, DestinationId, Outgoing, Published};
+use super::local::publish_mode::{OnAlarm, OnBlockingQueue, PartialDelivery, PublishMode};
+use super::local::transaction::{Targets, TransactionError};
 use crate::delivery::outbox::Outbox;
+use crate::error::Refused;
 use crate::message::confirm::ConfirmLevel;
-use crate::session::Session;
-use crate::session::outcome_log::OutcomeLog;
-use crate::session::publish_mode::OnAlarm;
-use crate::session::transaction::Transaction;
-use crate::stats::Stats;
-use courant_engine::{MessageId, Properties, Refusal, Route};
-use courant_storage::{Ticket, Urgency};
+use crate::message::destination::Destination;
+use crate::stats::losses::Reporter;
+use courant_engine::partition::ShardSet;
+use courant_engine::{Handle, MessageId, Properties, Refusal, Selector, Verdict};
+use courant_storage::Ticket;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-use tokio::time::Instant;
-
-/// The delay before a temporarily rejected message is retried.
-pub(crate) const REFUSED_PAUSE: Duration = Duration::from_millis(20);
-
-/// Identifies a destination within one session. See [`Session::destination`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DestinationId(pub(crate) u32);
-
-/// A message to publish.
-#[derive(Debug, Clone, Copy)]
-pub struct Outgoing<'a> {
-    /// The destination.
-    pub to: DestinationId,
-    /// The message properties.
-    pub properties: &'a Properties<'a>,
-    /// The payload.
-    pub payload: &'a [u8],
-    /// The level that the message must reach before it is confirmed, if it enters a durable queue.
-    pub level: ConfirmLevel,
-    /// Whether the confirm waits for the disk. If false, the message is confirmed immediately as
-    /// [`ConfirmLevel::Memory`], regardless of `level`. Durable queues still write it to the WAL.
-    pub is_durable: bool,
-}
-
-/// The outcome of a message that the broker accepted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Published {
-    /// The message ID, or `None` if none was requested and no queue needed one.
-    pub id: Option<MessageId>,
-    /// The level at which the message is confirmed, once `after` has reached it.
-    pub level: ConfirmLevel,
-    /// The number of queues that the message was routed to.
-    pub queues: u32,
-    /// Whether the message reached neither a queue nor a live subscriber.
-    pub is_unroutable: bool,
-    /// The ticket that must reach `level` before the confirm, or `None` if no wait is needed.
-    pub after: Option<Ticket>,
-    /// Whether the deduplication key had already been used. If so, nothing was published, and `id`
-    /// is the ID of the original message.
-    pub is_duplicate: bool,
-}
-
-/// A batch was interrupted because the WAL, a blocking queue or a lagging live subscriber has no
-/// capacity.
-///
-/// Only the messages that have an entry in [`Session::outcomes`] were processed. Wait with
-/// [`Session::room`], then publish the rest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Backpressure;
-
-/// The results of the last batch, and buffers that are reused from batch to batch.
-#[derive(Debug, Default)]
-pub(crate) struct PublishBuffers {
-    /// The outcome of each message of the batch.
-    pub(crate) outcomes: Vec<Result<Published, Refusal>>,
-    /// The indexes of the accepted messages that some queue has rejected, in ascending order.
-    pub(crate) partial: Vec<usize>,
-    /// The live subscriber that the batch waits for.
-    pub(crate) lagging: Option<Arc<Outbox>>,
-    /// When the batch may be offered again, if it has ended with an error.
-    retry_at: Option<Instant>,
-    /// The routes of the messages that are routed by their headers, in order.
-    pub(crate) routes: Vec<Result<Route, Refusal>>,
-    /// The envelope of a message with properties.
-    pub(super) envelope: Vec<u8>,
-    pub(crate) transaction: Transaction,
-    /// Set while the batch is a request of a node's home.
-    pub(crate) outcome_log: Option<Box<OutcomeLog>>,
-    /// Whether any destination's messages also go to other shards.
-    pub(crate) has_shares: bool,
-    /// The IDs that messages of the batch already have on other shards, by their index.
-    pub(crate) first_ids: Vec<(usize, MessageId)>,
-    /// Whether the caller requests the sync later, so that it also covers further records.
-    pub(crate) defers_sync: bool,
-}
-
-impl PublishBuffers {
-    pub(crate) fn urgency(&self) -> Urgency {
-        if self.defers_sync { Urgency::Soon } else { Urgency::Now }
-    }
-
-    /// Gives every message of the batch the same error, which ends the batch.
-    #[expect(clippy::unnecessary_wraps, reason = "callers return this as the batch's result")]
-    pub(super) fn reject_all(
-        &mut self,
-        batch: &[Outgoing<'_>],
-        refusal: Refusal,
-    ) -> Result<(), Backpressure> {
-        self.outcomes.extend(batch.iter().map(|_| Err(refusal)));
-        Ok(())
-    }
-}
 
 impl Session {
+    /// Splits a destination into the recipients on this shard that can take `bytes` at once, and
+    /// the queues that are full. Returns `None` unless there are both. Offline sessions get
+    /// only a durable message.
+    #[inline]
+    pub fn split_blocked(
+        &mut self,
+        to: DestinationId,
+        bytes: usize,
+        is_durable: bool,
+    ) -> Option<(DestinationId, DestinationId)> {
+        self.local_mut().split_blocked(to, bytes, is_durable)
+    }
+
+    /// Returns true if this session consumes from one of a destination's queues on this shard.
+    /// Queues that depend on a message's headers do not count.
+    #[doc(hidden)]
+    pub fn consumes_from(&self, to: DestinationId) -> bool {
+        let engine = &self.local().shard.lock().engine;
+        let route = self
+            .local()
+            .known
+            .get(to.0 as usize)
+            .and_then(|it| it.resolve(engine, self.local().id, None).ok());
+        route.is_some_and(|route| {
+            route.queues().any(|queue| engine.consumes_from(self.local().id, queue))
+        })
+    }
+
+    /// Returns the ID of the message that has already been published with the deduplication key of
+    /// this one, and the number of queues on its route. That message may not be on disk yet.
+    #[inline]
+    pub fn original_of(&mut self, message: &Outgoing<'_>) -> Option<(MessageId, u32)> {
+        self.local_mut().original_of(message)
+    }
+
+    /// Makes a transaction on another shard skip the acks of deliveries whose queue has been
+    /// deleted. For this shard, the adapter can check that with [`Self::is_orphan`].
+    #[inline]
+    pub fn commit_ignores_orphans(&mut self) {
+        self.router.commit_ignores_orphans();
+    }
+
+    /// Returns true if the backpressure only means that other shards have not answered yet. The
+    /// messages without an outcome may have been sent, so they must be offered again.
+    #[inline]
+    pub fn waits_for_shards(&self) -> bool {
+        self.router.waits_for_shards()
+    }
+
+    /// Returns true if the backpressure may end without any change in the queues, for example
+    /// because a shard is electing a leader.
+    #[doc(hidden)]
+    #[inline]
+    pub fn waits_for_leader(&self) -> bool {
+        self.router.waits_for_leader()
+    }
+
+    /// Returns the ID by which a batch refers to a destination. IDs stay valid until
+    /// [`Session::forget_destinations`] evicts some.
+    #[inline]
+    pub fn destination(&mut self, to: Destination<'_>) -> DestinationId {
+        self.local_mut().destination(to)
+    }
+
+    /// Like `destination`, for messages with several routing keys. They reach each queue only once.
+    ///
+    /// If `exchange` is empty, the keys are queue names. The result is not cached, so each call
+    /// returns a new ID.
+    #[inline]
+    pub fn destination_with_keys(&mut self, exchange: &str, keys: &[&[u8]]) -> DestinationId {
+        self.local_mut().destination_with_keys(exchange, keys)
+    }
+
+    /// Like `destination`, for messages that also enter `queue` as part of the same WAL record.
+    #[inline]
+    pub fn destination_and_queue(&mut self, exchange: (&str, &[u8]), queue: &str) -> DestinationId {
+        self.local_mut().destination_and_queue(exchange, queue)
+    }
+
+    /// Returns the name of a destination's queue, topic or exchange.
+    #[inline]
+    pub fn name_of(&self, to: DestinationId) -> &str {
+        self.local().name_of(to)
+    }
+
+    /// Returns the routing key of a destination. For a queue, this is its name.
+    #[doc(hidden)]
+    pub fn key_of(&self, to: DestinationId) -> &[u8] {
+        self.local().known.get(to.0 as usize).map_or(&[], |known| known.text.key())
+    }
+
+    /// Checks that the session is permitted to publish to a destination, even one without
+    /// recipients.
+    #[inline]
+    pub fn may_publish(&self, to: Destination<'_>) -> Result<(), Refusal> {
+        self.local().may_publish(to)
+    }
+
+    /// Evicts some cached destinations if there are too many. Call this between batches.
+    ///
+    /// Returns true if any were evicted, which invalidates all destination IDs of this session.
+    #[inline]
+    pub fn forget_destinations(&mut self) -> bool {
+        self.local_mut().forget_destinations()
+    }
+
+    /// Waits until a ticket of this session is committed.
+    pub async fn committed(&self, ticket: Ticket) -> Result<ConfirmLevel, Refusal> {
+        self.local().committed(ticket).await
+    }
+
+    /// Waits until all messages that this session published are committed and visible to consumers.
+    pub async fn published(&self) -> Result<(), Refusal> {
+        self.router.published().await
+    }
+
+    /// Waits until a ticket of this session has reached a confirm level.
+    pub async fn reached(&self, ticket: Ticket, level: ConfirmLevel) -> Result<(), Refusal> {
+        self.local().outbox.reached(ticket, level).await
+    }
+
+    /// Treats the following publishes as the output of the connection's unacked deliveries.
+    #[doc(hidden)]
+    #[inline]
+    pub fn set_confirms(&mut self, confirms: Confirms) {
+        self.local_mut().set_confirms(confirms);
+    }
+
+    /// Treats the following publishes as the output of a job from this queue.
+    #[doc(hidden)]
+    #[inline]
+    pub fn add_job_queue(&mut self, name: &[u8]) {
+        self.local_mut().add_job_queue(name);
+    }
+
+    /// Ends the effect of [`Self::add_job_queue`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn clear_job_queues(&mut self) {
+        self.local_mut().job_queues.clear();
+    }
+
+    /// Returns true if [`Self::add_job_queue`] is in effect.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_job_queue(&self) -> bool {
+        self.local().has_job_queue()
+    }
+
+    /// Returns true if the ack of a delivery may depend on the current publish.
+    #[doc(hidden)]
+    #[inline]
+    pub fn holds_job(&self) -> bool {
+        self.router.holds_job()
+    }
+
+    /// Keeps the connection's leases from expiring while its output waits. Call it at least once a
+    /// second. Returns true if the publish should be offered again, in case its stake has changed.
+    #[doc(hidden)]
+    #[inline]
+    pub fn keep_jobs(&self) -> bool {
+        self.router.keep_jobs()
+    }
+
     /// Publishes one message, waiting while the broker applies backpressure.
     ///
     /// This returns once the message is accepted, which is before it is on disk. To wait for that,
     /// pass [`Published::after`] to [`Session::committed`].
     pub async fn send(&mut self, message: Outgoing<'_>) -> Result<Published, Refusal> {
-        while self.publish(&[message], true).is_err() {
-            self.room().await;
-        }
-        self.outcomes().first().copied().unwrap_or(Err(Refusal::Closing))
+        self.router.send(message).await
     }
 
     /// Publishes a batch in order. [`Session::outcomes`] then has one outcome per message. If
     /// `wants_ids` is true, every accepted message gets an ID.
     #[inline]
     pub fn publish(&mut self, batch: &[Outgoing<'_>], wants_ids: bool) -> Result<(), Backpressure> {
-        if self.links.is_some() {
-            return self.publish_linked(batch, wants_ids);
-        }
-        self.publish_online(batch, wants_ids)
-    }
-
-    /// Like [`Self::publish_here`], but leaves out offline sessions if the mode says so.
-    #[inline]
-    pub(super) fn publish_online(
-        &mut self,
-        batch: &[Outgoing<'_>],
-        wants_ids: bool,
-    ) -> Result<(), Backpressure> {
-        if self.mode.skips_offline_sessions && batch.iter().all(|message| !message.is_durable) {
-            let all = batch.iter().map(|message| message.to);
-            return self.without_offline_sessions(&all, |it| it.publish_here(batch, wants_ids));
-        }
-        self.publish_here(batch, wants_ids)
-    }
-
-    /// Publishes a batch on this shard.
-    pub(super) fn publish_here(
-        &mut self,
-        batch: &[Outgoing<'_>],
-        wants_ids: bool,
-    ) -> Result<(), Backpressure> {
-        let mut buffers = std::mem::take(&mut self.buffers);
-        buffers.outcomes.clear();
-        buffers.routes.clear();
-        buffers.partial.clear();
-        (buffers.lagging, buffers.retry_at) = (None, None);
-        if !self.is_publisher {
-            self.is_publisher = true;
-            self.outbox.begin_publishing();
-        }
-        let traced_ns = self.shard.is_tracing.load(Ordering::Relaxed).then(clock::wall_ns);
-        // A transaction that only acks helps to end a memory alarm.
-        let alarm = self.shard.alarms.refusal().filter(|_| !batch.is_empty());
-        let done = if let Some(done) = alarm.and_then(|it| self.meet_alarm(it, batch, &mut buffers))
-        {
-            done
-        } else if !wants_ids && !buffers.transaction.is_pending() && self.is_all_live(batch) {
-            self.admit_live(batch, &mut buffers)
-        } else {
-            self.admit_batch(batch, &mut buffers)
-        };
-        let lacks_memory = buffers.outcomes.last() == Some(&Err(Refusal::MemoryFull));
-        self.tell_alarms(lacks_memory && self.mode.on_alarm == OnAlarm::Wait);
-        let admitted = buffers.outcomes.iter().filter(|outcome| outcome.is_ok()).count();
-        if admitted < buffers.outcomes.len() {
-            self.report_denials(batch, &buffers.outcomes);
-            buffers
-                .outcomes
-                .iter()
-                .filter_map(|it| it.err())
-                .for_each(|it| self.note_rejection(it));
-            buffers.retry_at = Some(Instant::now() + REFUSED_PAUSE);
-        }
-        if admitted > 0 {
-            let mut counted = admitted as u64;
-            if buffers.has_shares {
-                counted -= self.counted_elsewhere(batch, &buffers.outcomes) as u64;
-            }
-            Stats::add(&self.shard.stats.published, counted);
-            self.outbox.note_done(counted, 0);
-            self.send_live(&batch[..buffers.outcomes.len()], &mut buffers);
-        }
-        if let Some(start_ns) = traced_ns {
-            self.trace_publishes(start_ns, batch, &buffers.outcomes);
-        }
-        self.buffers = buffers;
-        self.flush_touched();
-        done
-    }
-
-    /// Notifies the client of alarm changes ahead of the replies to its batch. The thread that
-    /// changed the alarms may not have reached this client yet.
-    fn tell_alarms(&mut self, waits_for_memory: bool) {
-        if waits_for_memory || !self.shard.alarms.on().is_empty() || self.outbox.is_blocked() {
-            self.outbox.set_waiting_for_memory(waits_for_memory);
-            if self.outbox.tell_alarms() {
-                crate::shard::touch(&mut self.touched, &self.outbox);
-            }
-        }
+        self.router.publish(batch, wants_ids)
     }
 
     /// Returns the outcome of each message of the last batch.
+    #[inline]
     pub fn outcomes(&self) -> &[Result<Published, Refusal>] {
-        &self.buffers.outcomes
+        self.local().outcomes()
     }
 
     /// Returns true if a message of the last batch was accepted, but rejected by some queue.
+    #[inline]
     pub fn is_partial(&self, index: usize) -> bool {
-        self.buffers.partial.binary_search(&index).is_ok()
+        self.local().is_partial(index)
     }
 
     /// Returns true if the backpressure comes from a lagging live subscriber, which is usually
     /// brief.
     pub fn waits_for_subscriber(&self) -> bool {
-        self.buffers.lagging.is_some()
+        self.local().buffers.lagging.is_some()
     }
 
     /// Returns true if the last batch waits for a full queue or for memory, so that few of its
     /// messages may fit next time. It is false if they have to be offered together: other shards
     /// expect that, and messages that have waited too long are rejected together.
     #[doc(hidden)]
+    #[inline]
     pub fn expects_little_room(&self) -> bool {
-        let is_rejected = || self.buffers.outcomes.last().is_some_and(Result::is_err);
-        self.links.is_none()
-            && self.hold.as_ref().map_or_else(is_rejected, |hold| !hold.is_over(self.now_ms()))
+        self.router.expects_little_room()
     }
 
     /// Waits until the subscriber, queue or WAL that caused backpressure may have capacity again.
     /// With several shards, this also waits for their outcomes. Calling it again does not prolong
     /// the wait.
     pub async fn room(&self) {
-        if self.links.is_some() {
-            return Box::pin(self.room_linked()).await;
-        }
-        self.room_here().await;
-    }
-
-    pub(super) async fn room_here(&self) {
-        if let Some(lagging) = &self.buffers.lagging {
-            return lagging.caught_up(self.shard.live_wait()).await;
-        }
-        match (&self.hold, self.waits_for) {
-            (Some(hold), _) => hold.wait(&self.shard).await,
-            // If the commit fails, the next publish reports the error.
-            (None, Some(ticket)) => drop(self.outbox.committed(ticket).await),
-            // An alarm rejected the message, and it may clear soon.
-            (None, None) if self.buffers.outcomes.last().is_some_and(Result::is_err) => {
-                let retry_at = self.buffers.retry_at;
-                tokio::time::sleep_until(retry_at.unwrap_or(Instant::now() + REFUSED_PAUSE)).await;
-            }
-            (None, None) => self.log_room().await,
-        }
-    }
-
-    /// Repeats `append` for as long as it fails because the WAL has no capacity.
-    pub(crate) async fn retry_append<T>(
-        &mut self,
-        mut append: impl FnMut(&mut Self) -> Result<T, Refusal>,
-    ) -> Result<T, Refusal> {
-        loop {
-            match append(self) {
-                Err(Refusal::TooManyInFlight) => self.log_room().await,
-                appended => return appended,
-            }
-        }
-    }
-
-    /// Waits until the WAL may have capacity again.
-    pub(crate) async fn log_room(&self) {
-        let room = self.shard.room.notified();
-        if self.shard.store.in_flight_bytes() > self.in_flight_bytes_max / 2 {
-            // The timeout covers a notification that was sent before this wait began.
-            let _ = tokio::time::timeout(std::time::Duration::from_millis(20), room).await;
-        } else {
-            // A nearly full disk can reject an append even if little is in flight. The caller's
-            // retries must not block other tasks.
-            tokio::task::yield_now().await;
-        }
-    }
-
-    pub(crate) fn flush_touched(&mut self) {
-        crate::shard::flush(&self.touched);
-        self.touched.clear();
+        self.router.room().await;
     }
 
     /// Returns the outbox, which buffers the data for this session's client.
+    #[inline]
     pub fn outbox(&self) -> &Arc<Outbox> {
-        &self.outbox
+        self.local().outbox()
     }
-}
 
-impl Published {
-    pub(super) fn new(level: ConfirmLevel) -> Self {
-        let (is_unroutable, is_duplicate) = (false, false);
-        Self { id: None, level, queues: 0, is_unroutable, after: None, is_duplicate }
+    /// Returns the rules for this session's batches.
+    #[doc(hidden)]
+    #[inline]
+    pub fn publish_mode(&self) -> &PublishMode {
+        &self.local().mode
     }
-}
 
-impl Outgoing<'_> {
-    /// Returns a message without content, for looking up its route.
-    pub(crate) fn empty(to: DestinationId) -> Self {
-        let level = ConfirmLevel::Committed;
-        Self { to, properties: &Properties::NONE, payload: b"", level, is_durable: true }
+    /// Lets an adapter change the rules for the following batches.
+    #[doc(hidden)]
+    #[inline]
+    pub fn publish_mode_mut(&mut self) -> &mut PublishMode {
+        &mut self.local_mut().mode
+    }
+
+    /// Makes a batch end at the first message that lacks memory or disk space, so that no later
+    /// message overtakes it. This is for adapters that retry such a message instead of reporting an
+    /// error. The client is told that it is blocked.
+    pub fn block_when_full(&mut self) {
+        self.local_mut().mode.on_alarm = OnAlarm::Wait;
+    }
+
+    /// Makes a full queue reject this session's messages instead of blocking it. This suits a
+    /// session that publishes for many clients.
+    pub fn reject_when_queue_is_full(&mut self) {
+        self.local_mut().mode.on_blocking_queue = OnBlockingQueue::Reject;
+    }
+
+    /// Enables partial delivery: a message that some of its queues reject still goes to the other
+    /// queues and to live subscribers.
+    ///
+    /// Each queue that it misses counts a dropped message. If no recipient remains, the message is
+    /// rejected. Transactions are always all or nothing.
+    pub fn accept_partial_delivery(&mut self) {
+        self.local_mut().mode.partial_delivery = PartialDelivery::IfTooLargeOrFull;
+    }
+
+    /// Returns the object that counts and logs this session's denials and drops.
+    pub fn reporter(&self) -> &Reporter {
+        &self.local().reporter
+    }
+
+    /// Returns the error text for a published message that was rejected.
+    #[inline]
+    pub fn rejection(&self, to: DestinationId, refusal: Refusal) -> Refused {
+        self.local().rejection(to, refusal)
+    }
+
+    /// Returns the error text for a message that was published to a topic or an exchange and
+    /// exceeded a limit of a bound queue, or `None` for any other error.
+    #[inline]
+    pub fn bound_queue_rejection(&self, to: DestinationId, refusal: Refusal) -> Option<Refused> {
+        self.local().bound_queue_rejection(to, refusal)
+    }
+
+    /// Returns the error text for a transaction with these messages. It names no object for an ack.
+    #[inline]
+    pub fn commit_rejection(&self, messages: &[Outgoing<'_>], error: TransactionError) -> Refused {
+        self.local().commit_rejection(messages, error)
+    }
+
+    /// Counts and logs a rejected message whose publisher cannot be told, because the protocol has
+    /// no reply for it. Denied messages have been counted already.
+    #[inline]
+    pub fn drop_rejected(&self, to: DestinationId, refusal: Refusal) {
+        self.local().drop_rejected(to, refusal);
+    }
+
+    /// Returns the queues that a message would enter now. An adapter can use this to route a
+    /// message when it is added to a transaction, instead of at the commit. It fails with
+    /// [`Refusal::CrossShard`] if other shards have a say.
+    #[inline]
+    pub fn find_targets(
+        &self,
+        to: DestinationId,
+        properties: &Properties<'_>,
+    ) -> Result<Targets, Refusal> {
+        self.router.find_targets(to, properties)
+    }
+
+    /// Returns a destination that is like `to`, but whose messages enter those of `targets` that
+    /// still exist. Permissions are checked again.
+    pub fn destination_with_targets(
+        &mut self,
+        to: DestinationId,
+        targets: &Targets,
+    ) -> DestinationId {
+        self.local_mut().known.pinned(to, Arc::clone(&targets.0))
+    }
+
+    /// Atomically publishes messages and acks, nacks or rejects deliveries.
+    ///
+    /// On success, all operations are on disk. A failure or crash never leaves only some of them
+    /// applied, so a consumer can acknowledge a message together with publishing its result.
+    /// [`Session::outcomes`] has the outcome of each message. A transaction that would span two
+    /// shards fails with [`Refusal::CrossShard`].
+    pub async fn commit(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        verdicts: &[(Selector, Verdict)],
+    ) -> Result<(), TransactionError> {
+        self.router.commit(batch, verdicts).await
+    }
+
+    /// Like `commit`, but may return before the sync. All later replies wait for it instead, so
+    /// the transactions of a connection can share one.
+    #[doc(hidden)]
+    pub async fn start_commit(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        verdicts: &[(Selector, Verdict)],
+    ) -> Result<(), TransactionError> {
+        self.router.start_commit(batch, verdicts).await
+    }
+
+    /// Like `commit`, for the unacked deliveries of a queue, whichever session holds them. Requires
+    /// the consume permission. See [`Session::settle_in`].
+    pub async fn commit_in(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        queue: &str,
+        verdicts: &[(Handle, Verdict)],
+    ) -> Result<(), TransactionError> {
+        self.router.commit_in(batch, queue, verdicts).await
+    }
+
+    /// Returns the shards that a message can go to, whatever its properties are.
+    pub async fn shards_for(&mut self, to: DestinationId) -> Result<ShardSet, Refusal> {
+        self.router.shards_for(to).await
+    }
+
+    /// While this is set, messages and transactions go to this shard only. On a node's home,
+    /// messages go to shard 0.
+    #[inline]
+    pub fn publish_locally(&mut self, is_local: bool) {
+        self.router.publish_locally(is_local);
     }
 }

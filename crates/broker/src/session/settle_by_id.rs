@@ -1,42 +1,17 @@
 //! Acks, nacks and rejects by message ID, whether or not a consumer holds the message.
 
+use super::Session;
+use super::call::{Call, Place, Repeat};
+use super::local::{PAGE_PATIENCE, ShardSession, page_loaded};
 use crate::limits::SHARD;
-use crate::session::Session;
-use crate::session::call::{Call, Place, Repeat};
 use crate::stats::Stats;
 use courant_engine::partition::shard_of_seq;
 use courant_engine::queue::chunks::Position;
-use courant_engine::{Effects, Engine, Lease, MessageId, Operation, Refusal, Verdict};
+use courant_engine::{Lease, MessageId, Operation, Refusal, Verdict};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::futures::Notified;
-
-/// The longest wait for a queue chunk to be loaded.
-const PAGE_PATIENCE: Duration = Duration::from_secs(10);
-
-/// Waits until the shard has loaded a queue chunk.
-pub(crate) async fn page_loaded(loaded: Notified<'_>) -> Result<(), Refusal> {
-    tokio::time::timeout(PAGE_PATIENCE, loaded).await.map_err(|_| Refusal::BodyUnreadable)
-}
 
 impl Session {
-    /// Repeats a step until it has a result. The step returns `None` if it has requested a queue
-    /// chunk that is not in memory.
-    pub(crate) async fn step_with_pages<T>(
-        &mut self,
-        mut step: impl FnMut(&mut Engine, &mut Effects) -> Result<Option<T>, Refusal>,
-    ) -> Result<T, Refusal> {
-        let shard = Arc::clone(&self.shard);
-        loop {
-            let loaded = shard.loaded.notified();
-            if let Some(done) = self.step(&mut step)?? {
-                return Ok(done);
-            }
-            page_loaded(loaded).await?;
-        }
-    }
-
     /// Acks, nacks or rejects messages of a queue by ID. Requires the consume permission.
     ///
     /// This applies to ready messages and to the unacked deliveries of any session. With a lease,
@@ -63,7 +38,7 @@ impl Session {
         (verdict, text): (Verdict, &str),
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
         let verdict = (verdict, courant_engine::excerpt(text));
-        self.call(SettleIn { queue, messages: messages.to_vec(), verdict }).await?
+        self.router.call(SettleIn { queue, messages: messages.to_vec(), verdict }).await?
     }
 
     /// Returns for each message whether it is still in a queue, either ready or unacked. Requires
@@ -73,13 +48,13 @@ impl Session {
         queue: &str,
         messages: &[MessageId],
     ) -> Result<Vec<bool>, Refusal> {
-        self.call(AreQueued { queue, messages: messages.to_vec() }).await?
+        self.router.call(AreQueued { queue, messages: messages.to_vec() }).await?
     }
 
     /// Acknowledges every message of a queue up to and including `last`, whether or not a consumer
     /// holds it.
     pub async fn acknowledge_up_to(&mut self, queue: &str, last: MessageId) -> Result<(), Refusal> {
-        self.call(AcknowledgeUpTo { queue, last }).await?
+        self.router.call(AcknowledgeUpTo { queue, last }).await?
     }
 }
 
@@ -104,7 +79,7 @@ impl Call for SettleIn<'_> {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, messages, verdict } = self;
         let (verdict, text) = verdict;
         let current = |lease: Option<Lease>| lease.map(|it| session.current_lease(it));
@@ -163,7 +138,7 @@ impl Call for AreQueued<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, messages } = self;
         let shard = Arc::clone(&session.shard);
         let numbers: Vec<_> = messages.iter().map(|id| id.seq).collect();
@@ -201,7 +176,7 @@ impl Call for AcknowledgeUpTo<'_> {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, last } = self;
         // A higher number from another shard would acknowledge the whole queue.
         if last.shard != SHARD || session.is_sharded() && shard_of_seq(last.seq) > session.here() {

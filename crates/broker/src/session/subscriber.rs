@@ -3,8 +3,9 @@
 //! A durable subscriber is the queue `topic/name`, bound to its topic. It can be declared in
 //! advance with queue settings, or is created by the first session that joins it.
 
-use crate::session::Session;
-use crate::session::call::{Call, Place, Repeat};
+use super::Session;
+use super::call::{Call, Place, Repeat};
+use super::local::ShardSession;
 use courant_engine::exchange::{ALL_TOPICS, has_wildcard, provided};
 use courant_engine::internal::role::subscriber_queue;
 use courant_engine::{
@@ -24,7 +25,7 @@ pub(crate) struct DeclareSubscriber<'a> {
     policies: QueuePolicies,
 }
 
-impl Call for DeclareSubscriber<'_> {
+impl Call<Session> for DeclareSubscriber<'_> {
     const NAME: &'static str = "declare_subscriber_at";
     type Reply = Result<(), Refusal>;
 
@@ -39,14 +40,14 @@ impl Call for DeclareSubscriber<'_> {
     async fn run(self, session: &mut Session) -> Self::Reply {
         let Self { topic, key, name, policies } = self;
         let queue = subscriber_queue(topic, name);
-        let (exchange, key) = session.listen_at(topic, key).await?;
+        let (exchange, key) = session.local_mut().listen_at(topic, key).await?;
         session.allow_hearing(exchange, key)?;
         {
             // A queue without its binding would receive nothing, so create both or neither.
-            let engine = &session.shard.lock().engine;
-            let found = engine.queue_of(session.id, Operation::Consume, &queue);
+            let engine = &session.local().shard.lock().engine;
+            let found = engine.queue_of(session.local().id, Operation::Consume, &queue);
             if found == Err(Refusal::NoSuchQueue) {
-                engine.could_bind(session.id, exchange, key)?;
+                engine.could_bind(session.local().id, exchange, key)?;
             }
         }
         session.declare_queue_with(&queue, &policies).await?;
@@ -75,7 +76,7 @@ impl Call for DeleteSubscriber<'_> {
         Repeat::MissingIsDone
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { topic, name, conditions } = self;
         let (if_empty, if_unused) = conditions;
         let name = &subscriber_queue(topic, name);
@@ -85,7 +86,7 @@ impl Call for DeleteSubscriber<'_> {
             Err(Refusal::NoSuchExchange) if !session.is_own(exchange) => {}
             allowed => allowed?,
         }
-        match session.change(Topology::DeleteQueue { name, if_empty, if_unused }).await {
+        match session.make_change(Topology::DeleteQueue { name, if_empty, if_unused }).await {
             Err(Refusal::NoSuchQueue) => Err(Refusal::NoSuchSubscriber),
             done => done,
         }
@@ -112,7 +113,7 @@ impl Call for JoinGroup<'_> {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { pattern, queue, policies } = self;
         let shard = Arc::clone(&session.shard);
         let is_there = shard.lock().engine.is_group(session.id, queue, pattern);
@@ -128,7 +129,7 @@ impl Call for JoinGroup<'_> {
             session.change_one(Topology::DeclareQueueWith(queue, &policies)).await?;
         }
         let (exchange, to, key) = (ALL_TOPICS, BindTo::Queue(queue), pattern.as_bytes());
-        session.change(Topology::Bind { exchange, to, key }).await?;
+        session.make_change(Topology::Bind { exchange, to, key }).await?;
         Ok(queue.to_owned())
     }
 }
@@ -137,34 +138,16 @@ impl Session {
     /// Returns true if `topic` is a wildcard pattern and no exchange has that name. Subscribing to
     /// such a pattern binds to `amq.topic` and receives all matching topics.
     pub fn is_topic_pattern(&self, topic: &str) -> bool {
-        has_wildcard(topic.as_bytes()) && !self.shard.lock().engine.has_exchange(self.id, topic)
-    }
-
-    /// Returns the exchange and binding key for a subscription to a topic or exchange. The name
-    /// must belong to this shard.
-    pub(crate) async fn listen_at<'a>(
-        &mut self,
-        name: &'a str,
-        key: &'a [u8],
-    ) -> Result<(&'a str, &'a [u8]), Refusal> {
-        let is_pattern = key.is_empty() && self.is_topic_pattern(name);
-        let place = if is_pattern { (ALL_TOPICS, name.as_bytes()) } else { (name, key) };
-        if place.0 == ALL_TOPICS && self.is_sharded() {
-            Box::pin(self.subscribe_to_topics(place.1)).await?;
-        } else {
-            self.provide(place.0).await?;
-        }
-        Ok(place)
+        self.local().is_topic_pattern(topic)
     }
 
     /// Creates `exchange` if it is a built-in exchange, which clients do not have to declare.
     pub async fn provide(&mut self, exchange: &str) -> Result<(), Refusal> {
         let Some(kind) = provided(exchange) else { return Ok(()) };
-        let request = Topology::DeclareExchange(exchange, ExchangeOptions::of(kind));
-        if self.is_sharded() && !(self.is_own(exchange) && self.has_exchange(exchange)) {
-            return Box::pin(self.change(request)).await;
+        if self.local().is_own(exchange) {
+            return self.local_mut().provide_own(exchange).await;
         }
-        self.change_one(request).await
+        self.change(Topology::DeclareExchange(exchange, ExchangeOptions::of(kind))).await
     }
 
     /// Creates a durable subscriber of a topic or exchange, or verifies that it exists with the
@@ -188,7 +171,7 @@ impl Session {
         policies: &QueuePolicies,
     ) -> Result<(), Refusal> {
         let (key, policies) = (Bytes::new(key), policies.clone());
-        self.call(DeclareSubscriber { topic, key, name, policies }).await?
+        self.delegate(DeclareSubscriber { topic, key, name, policies }).await?
     }
 
     /// Deletes a durable subscriber and its messages.
@@ -198,37 +181,9 @@ impl Session {
         name: &str,
         (if_empty, if_unused): (bool, bool),
     ) -> Result<(), Refusal> {
-        self.call(DeleteSubscriber { topic, name, conditions: (if_empty, if_unused) }).await?
-    }
-
-    /// Creates a durable subscriber unless it exists with any settings. Returns its queue's name.
-    /// The topic must belong to this shard.
-    pub(crate) async fn join_subscriber(
-        &mut self,
-        topic: &str,
-        key: &[u8],
-        name: &str,
-    ) -> Result<String, Refusal> {
-        let queue = subscriber_queue(topic, name);
-        let (exchange, at) = self.listen_at(topic, key).await?;
-        self.allow_hearing(exchange, at)?;
-        let found = self.shard.lock().engine.queue_of(self.id, Operation::Consume, &queue);
-        match found {
-            Ok(_) => {
-                let (to, key) = (BindTo::Queue(&queue), at);
-                let bound = self.change(Topology::Bind { exchange, to, key }).await;
-                // Only a new binding requires the configure permission.
-                let labels = self.shard.lock().engine.binding_labels(self.id, (exchange, to, key));
-                if bound != Err(Refusal::NotAllowed) || labels.is_none() {
-                    bound?;
-                }
-            }
-            Err(Refusal::NoSuchQueue) => {
-                self.declare_subscriber(topic, key, name, QueueOptions::default()).await?;
-            }
-            Err(refusal) => return Err(refusal),
-        }
-        Ok(queue)
+        self.router
+            .call(DeleteSubscriber { topic, name, conditions: (if_empty, if_unused) })
+            .await?
     }
 
     /// Joins the group `name`, a durable subscriber whose members share the messages of all topics
@@ -257,12 +212,88 @@ impl Session {
             return Err(Refusal::ReservedName);
         }
         // A subscription on another shard passes this permission on, so that the next leader has it too.
-        self.shard.lock().engine.join_group(self.id, &queue, pattern);
-        self.call(JoinGroup { pattern, queue: &queue, policies: policies.clone() }).await?
+        self.local().shard.lock().engine.join_group(self.local().id, &queue, pattern);
+        self.router.call(JoinGroup { pattern, queue: &queue, policies: policies.clone() }).await?
     }
 
     /// Checks that an exchange exists, and that the session may consume from it with this key.
     pub fn allow_hearing(&self, exchange: &str, key: &[u8]) -> Result<(), Refusal> {
+        self.local().allow_hearing(exchange, key)
+    }
+}
+
+impl ShardSession {
+    /// Returns true if `topic` is a wildcard pattern and no exchange has that name.
+    pub(crate) fn is_topic_pattern(&self, topic: &str) -> bool {
+        has_wildcard(topic.as_bytes()) && !self.shard.lock().engine.has_exchange(self.id, topic)
+    }
+
+    /// Returns the exchange and binding key for a subscription to a topic or exchange. The name
+    /// must belong to this shard.
+    pub(crate) async fn listen_at<'a>(
+        &mut self,
+        name: &'a str,
+        key: &'a [u8],
+    ) -> Result<(&'a str, &'a [u8]), Refusal> {
+        let is_pattern = key.is_empty() && self.is_topic_pattern(name);
+        let place = if is_pattern { (ALL_TOPICS, name.as_bytes()) } else { (name, key) };
+        if place.0 == ALL_TOPICS && self.is_sharded() {
+            Box::pin(self.subscribe_to_topics(place.1)).await?;
+        } else {
+            self.provide_own(place.0).await?;
+        }
+        Ok(place)
+    }
+
+    /// Creates an exchange of this shard if it is built in.
+    pub(crate) async fn provide_own(&mut self, exchange: &str) -> Result<(), Refusal> {
+        let Some(kind) = provided(exchange) else { return Ok(()) };
+        let request = Topology::DeclareExchange(exchange, ExchangeOptions::of(kind));
+        if self.is_sharded() && !(self.is_own(exchange) && self.has_exchange(exchange)) {
+            return self.change_among_shards(request).await;
+        }
+        self.change_one(request).await
+    }
+
+    /// Creates a durable subscriber unless it exists with any settings. Returns its queue's name.
+    /// The topic must belong to this shard.
+    pub(crate) async fn join_subscriber(
+        &mut self,
+        topic: &str,
+        key: &[u8],
+        name: &str,
+    ) -> Result<String, Refusal> {
+        let queue = subscriber_queue(topic, name);
+        let (exchange, at) = self.listen_at(topic, key).await?;
+        self.allow_hearing(exchange, at)?;
+        let found = self.shard.lock().engine.queue_of(self.id, Operation::Consume, &queue);
+        match found {
+            Ok(_) => {
+                let (to, key) = (BindTo::Queue(&queue), at);
+                let bound = self.make_change(Topology::Bind { exchange, to, key }).await;
+                // Only a new binding requires the configure permission.
+                let labels = self.shard.lock().engine.binding_labels(self.id, (exchange, to, key));
+                if bound != Err(Refusal::NotAllowed) || labels.is_none() {
+                    bound?;
+                }
+            }
+            Err(Refusal::NoSuchQueue) => {
+                self.shard.lock().engine.could_bind(self.id, exchange, at)?;
+                self.make_change(Topology::DeclareQueueWith(
+                    &queue,
+                    &QueueOptions::default().into(),
+                ))
+                .await?;
+                self.make_change(Topology::Bind { exchange, to: BindTo::Queue(&queue), key: at })
+                    .await?;
+            }
+            Err(refusal) => return Err(refusal),
+        }
+        Ok(queue)
+    }
+
+    /// Checks that an exchange exists, and that the session may consume from it with this key.
+    pub(crate) fn allow_hearing(&self, exchange: &str, key: &[u8]) -> Result<(), Refusal> {
         self.shard.lock().engine.source_of(self.id, exchange, key).map(|_| ())
     }
 }

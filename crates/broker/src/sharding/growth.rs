@@ -2,20 +2,15 @@
 //!
 //! `node/growth.rs` in the cluster crate takes the steps.
 
-use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use crate::sharding::partition::Partition;
 use crate::sharding::topology::table::await_leadership;
 use courant_engine::partition::{Layout, shard_of_seq};
 use courant_engine::{Definition, Record, Refusal};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::time::Duration;
 
-/// The pause before a request is repeated that has failed because shards are being added.
-const RETRY: Duration = Duration::from_millis(50);
-/// The most such repetitions, which outlast the wait for a node that has failed meanwhile.
-const RETRIES_MAX: u32 = 600;
 /// A single shard can use the sequence numbers of all. It needs this many left in its own range.
 const SEQ_MARGIN: u64 = 1 << 53;
 
@@ -30,20 +25,6 @@ impl Partition {
     /// Stores a layout on a shard. If it is frozen, returns the prefixes that have to stay there.
     pub async fn store_layout(&self, shard: u16, layout: Arc<Layout>) -> Result<Vec<u64>, Refusal> {
         self.call(shard, "/", StoreLayout { layout }.request()).await?
-    }
-}
-
-impl Session {
-    /// Returns true, after a pause, if a request should be sent again to the owner of its name.
-    #[doc(hidden)]
-    pub async fn retries_after(&self, refusal: Refusal, retries: &mut u32) -> bool {
-        *retries += 1;
-        let is_open = self.links.is_some() && !self.outbox.is_closed();
-        let repeats = refusal == Refusal::ShardsChanging && is_open && *retries <= RETRIES_MAX;
-        if repeats {
-            tokio::time::sleep(RETRY).await;
-        }
-        repeats
     }
 }
 
@@ -64,7 +45,7 @@ impl Call for FetchLayout {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { known } = self;
         await_leadership(&session.shard).await;
         let mut changes = session.shard.routing.changes.subscribe();
@@ -95,7 +76,7 @@ impl Call for StoreLayout {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { layout } = self;
         match session.shard.partition.get().cloned() {
             Some(partition) if partition.shard > 0 => partition.reconcile_once().await?,

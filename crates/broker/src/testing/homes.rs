@@ -2,8 +2,8 @@
 
 use crate::broker::Broker;
 use crate::session::Session;
-use crate::session::outcome_log::home_record;
-use crate::session::resumable::Resumable;
+use crate::session::local::outcome_log::home_record;
+use crate::session::local::resumable::Resumable;
 use courant_engine::{QueueOptions, Refusal};
 use std::collections::BTreeMap;
 
@@ -21,13 +21,17 @@ pub async fn change_home(
     home: u64,
     change: HomeChange,
 ) -> Result<(), Refusal> {
-    session.write_records(|_, _| Ok(vec![home_record(home, change.clone())])).await.map(drop)
+    session
+        .local_mut()
+        .write_records(|_, _| Ok(vec![home_record(home, change.clone())]))
+        .await
+        .map(drop)
 }
 
 /// Declares an exclusive auto-delete queue in the log, as a link of this home does.
 pub async fn own_queue(session: &mut Session, home: u64, name: &str) -> Result<(), Refusal> {
-    session.shard.lock().engine.log_transient_queues(session.id);
-    session.resumable = Some(Box::new(Resumable { home, ..Resumable::default() }));
+    session.local().shard.lock().engine.log_transient_queues(session.local().id);
+    session.local_mut().resumable = Some(Box::new(Resumable { home, ..Resumable::default() }));
     let options = QueueOptions {
         durable: false,
         exclusive: true,

@@ -6,7 +6,14 @@ use courant_engine::partition::ShardSet;
 
 /// Returns the listeners of an exchange that the session's shard has recorded.
 pub fn listeners(session: &Session, exchange: &str) -> Vec<u16> {
-    session.shard.lock().engine.recorded_listeners(session.id, exchange).iter().collect()
+    session
+        .local()
+        .shard
+        .lock()
+        .engine
+        .recorded_listeners(session.local().id, exchange)
+        .iter()
+        .collect()
 }
 
 /// Adds or removes listeners of an exchange, without telling those shards.
@@ -16,8 +23,8 @@ pub async fn change_listeners(
     shards: &[u16],
     are_added: bool,
 ) -> Result<(), Refusal> {
-    let (id, shards) = (session.id, shards.iter().copied().collect::<ShardSet>());
-    let written = session.write_records(|engine, _| {
+    let (id, shards) = (session.local().id, shards.iter().copied().collect::<ShardSet>());
+    let written = session.local_mut().write_records(|engine, _| {
         Ok(vec![engine.admit_listeners(id, exchange, (shards, are_added))?])
     });
     written.await.map(drop)
@@ -29,11 +36,18 @@ pub async fn leave_copy(
     listener: &mut Session,
     exchange: &str,
 ) -> Result<(), Refusal> {
-    let (id, original) = (listener.id, owner.shard.lock().engine.original(owner.id, exchange)?);
-    listener.write_records(|engine, _| engine.admit_copy(id, exchange, &original)).await.map(drop)
+    let (id, original) = (
+        listener.local().id,
+        owner.local().shard.lock().engine.original(owner.local().id, exchange)?,
+    );
+    listener
+        .local_mut()
+        .write_records(|engine, _| engine.admit_copy(id, exchange, &original))
+        .await
+        .map(drop)
 }
 
 /// Waits until the session's shard has applied all records that it has admitted.
 pub async fn applied(session: &mut Session) -> Result<(), Refusal> {
-    session.write_records(|_, _| Ok(Vec::new())).await.map(drop)
+    session.local_mut().write_records(|_, _| Ok(Vec::new())).await.map(drop)
 }

@@ -19,7 +19,7 @@ pub(crate) struct Execute<'a> {
     request: &'a str,
 }
 
-impl Call for Execute<'_> {
+impl Call<Session> for Execute<'_> {
     const NAME: &'static str = "execute_at";
     type Reply = Result<String, Refused>;
 
@@ -39,7 +39,7 @@ impl Call for Execute<'_> {
         let Self { request } = self;
         let request = from_json(request)?;
         let (repeat, mut repeats) = (repeat_of(&request)?, Repeats::start());
-        let mut is_repeated = session.may_be_repeated();
+        let mut is_repeated = session.local().may_be_repeated();
         loop {
             let mut twin = twin_with_links(session)?.filter(|_| !is_nameless(&request));
             let answer = twin.as_mut().unwrap_or(session).execute(&request).await;
@@ -68,7 +68,7 @@ pub(crate) struct ListFields<'a> {
     pub(crate) part_bytes: usize,
 }
 
-impl Call for ListFields<'_> {
+impl Call<Session> for ListFields<'_> {
     const NAME: &'static str = "list_fields_at";
     type Reply = Result<Merged<Page<Record>>, Refused>;
 
@@ -92,7 +92,7 @@ pub(crate) struct ShowFields<'a> {
     pub(crate) target: &'a str,
 }
 
-impl Call for ShowFields<'_> {
+impl Call<Session> for ShowFields<'_> {
     const NAME: &'static str = "object_fields_at";
     type Reply = Result<Record, Refused>;
 
@@ -128,7 +128,7 @@ fn is_nameless(request: &Request) -> bool {
 
 /// Returns a session of the same user that can reach the other shards, if there are any.
 fn twin_with_links(session: &Session) -> Result<Option<Session>, Refusal> {
-    session.is_sharded().then(|| session.detached()).transpose()
+    session.is_sharded().then(|| session.local().detached()).transpose()
 }
 
 /// Returns true if an error means that the target of a removal does not exist.
@@ -161,5 +161,5 @@ fn from_json<T: DeserializeOwned>(json: &str) -> Result<T, Refused> {
 }
 
 pub(super) async fn execute(session: &mut Session, request: &Request) -> Result<Answer, Refused> {
-    from_json(&session.call(Execute { request: &to_json(request)? }).await??)
+    from_json(&session.delegate(Execute { request: &to_json(request)? }).await??)
 }

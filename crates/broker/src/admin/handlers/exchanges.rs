@@ -126,8 +126,8 @@ pub(super) async fn set_binding(
         Topology::Unbind { exchange, to: target, key }
     };
     let Err(refusal) = session.change(request).await else { return Ok(()) };
-    let has_source =
-        refusal == Refusal::NoSuchExchange && Box::pin(session.has_source(exchange)).await;
+    let has_source = refusal == Refusal::NoSuchExchange
+        && Box::pin(session.local_mut().has_source(exchange)).await;
     Err(match refusal {
         Refusal::NoSuchQueue | Refusal::QueueExclusive => Refused::at(to, refusal),
         Refusal::NoSuchExchange if has_source => Refused::at(to, refusal),

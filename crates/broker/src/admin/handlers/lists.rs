@@ -83,7 +83,9 @@ pub async fn list_fields(
     part_bytes: usize,
 ) -> Result<Merged<Page<Record>>, Refused> {
     if at_leader::is_for_leader(session, &Request::List(list.clone())) {
-        return session.call(ListFields { list: &at_leader::to_json(list)?, part_bytes }).await?;
+        return session
+            .delegate(ListFields { list: &at_leader::to_json(list)?, part_bytes })
+            .await?;
     }
     let mut merged = fetch(session, list).await?;
     let EntryPage { entries, next } = std::mem::take(&mut merged.value);
@@ -103,10 +105,10 @@ pub async fn list_fields(
 /// Like [`list_fields`], for one queue or exchange. Its name is left out.
 pub async fn object_fields(session: &mut Session, target: &str) -> Result<Record, Refused> {
     if session.is_at_home() {
-        return session.call(ShowFields { target }).await?;
+        return session.delegate(ShowFields { target }).await?;
     }
     let shown = objects::show(session, input::resource(target, None)?).await;
-    let entry = session.describe(shown.map_err(|it| session.with_details(it))?).await?;
+    let entry = session.describe(shown.map_err(|it| session.local().with_details(it))?).await?;
     let mut record = fields::entry(entry, &session.view()?, 0..0);
     record.0.remove(0);
     Ok(record)

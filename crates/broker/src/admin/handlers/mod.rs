@@ -65,7 +65,7 @@ impl<'a> Quota<'a> {
                 let used_up = session.routed().used_up(name).await;
                 Refused::about(refused.refusal, used_up.as_deref().unwrap_or("names"))
             }
-            _ => session.with_details(refused),
+            _ => session.local().with_details(refused),
         }
     }
 }

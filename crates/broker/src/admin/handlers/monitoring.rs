@@ -38,8 +38,8 @@ pub(super) async fn read(
 }
 
 pub(super) async fn outcomes(session: &mut Session) -> Result<Answer, Refused> {
-    let mut sums = session.call(CountOutcomes).await??;
-    for (_, part) in session.gather(CountOutcomes.request()).await {
+    let mut sums = session.router.call(CountOutcomes).await??;
+    for (_, part) in session.router.gather(CountOutcomes.request()).await {
         sums.iter_mut().zip(part??).for_each(|(sum, more)| *sum += more);
     }
     let names = ["acked", "failed", "redelivered"].map(String::from);
@@ -118,7 +118,7 @@ pub(super) async fn close_connection(session: &mut Session, id: &str) -> Result<
     if session.close_any_connection(id).await.map_err(error)? {
         return Ok(());
     }
-    let namespace = session.namespace_name().map_err(error)?;
+    let namespace = session.local().namespace_name().map_err(error)?;
     let sentence = format!(
         "connection {id:?} does not exist in namespace {:?}. It may have closed already.",
         namespace.as_str()

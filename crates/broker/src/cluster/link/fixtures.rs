@@ -3,7 +3,7 @@
 use crate::delivery::link::Hello;
 use crate::delivery::link::signature::Signature;
 use crate::delivery::link::stream::Open;
-use crate::session::resumable::Description;
+use crate::session::local::resumable::Description;
 use crate::stats::losses::SentTotal;
 use courant_engine::{Cause, Denial, QueueUse, Refusal, RoutingChange};
 use serde::de::{MapAccess, SeqAccess, Visitor};

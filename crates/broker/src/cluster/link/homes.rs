@@ -10,7 +10,7 @@ use crate::delivery::link::frame::{self, Reader, Writer, stream};
 use crate::delivery::link::journal::{LinkState, Unacked};
 use crate::delivery::link::stream::Open;
 use crate::platform::tasks;
-use crate::session::outcome_log::home_record;
+use crate::session::local::outcome_log::home_record;
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
 use crate::sharding::partition::Tunnel;

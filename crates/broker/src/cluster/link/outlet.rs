@@ -94,7 +94,9 @@ impl LinkOutlet {
         let handshake = hello.handshake.clone();
         let outlet = Self { window, client, handshake, out: Vec::new(), sent: 0, last_bytes: 0 };
         let mut session = attach(Box::new(outlet))?;
-        Arc::make_mut(&mut session.reporter.party).credential.clone_from(&hello.credential);
+        Arc::make_mut(&mut session.local_mut().reporter.party)
+            .credential
+            .clone_from(&hello.credential);
         let linked = Linked { home: hello.home, names, is_resumable };
         let _ = session.outbox().linked.set(Box::new(linked));
         Carrier::new(hello.carriers.clone()).add(session.outbox());

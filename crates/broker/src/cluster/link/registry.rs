@@ -5,6 +5,7 @@ use crate::delivery::link::signature::Signature;
 use crate::delivery::link::{Reply, arguments, encode};
 use crate::session::Session;
 use crate::session::call::{Call, Repeat};
+use crate::session::local::ShardSession;
 use crate::sharding::partition::Boxed;
 use courant_engine::Refusal;
 use serde::Deserialize;
@@ -17,16 +18,33 @@ macro_rules! registry {
         /// Starts a call. Returns `None` if its name is from a later release.
         pub(super) fn serve<'a>(session: &'a mut Session, name: &str, bytes: &'a [u8]) -> Option<Served<'a>> {
             $(if name == <crate::$($path)::+ $(<$lifetime>)?>::NAME {
-                return Some(run::<crate::$($path)::+ $(<$lifetime>)?>(session, bytes));
+                return Some(run::<_, crate::$($path)::+ $(<$lifetime>)?>(session, bytes));
             })*
             None
         }
 
         #[cfg(test)]
         pub(super) fn signatures() -> Vec<Signature> {
-            vec![$(signature::<crate::$($path)::+ $(<$lifetime>)?>()),*]
+            vec![$(signature::<_, crate::$($path)::+ $(<$lifetime>)?>()),*]
         }
     };
+}
+
+/// The part of a link's session that a call runs on.
+trait Target: Send {
+    fn of(session: &mut Session) -> &mut Self;
+}
+
+impl Target for ShardSession {
+    fn of(session: &mut Session) -> &mut Self {
+        session.local_mut()
+    }
+}
+
+impl Target for Session {
+    fn of(session: &mut Session) -> &mut Self {
+        session
+    }
 }
 
 registry! {
@@ -83,19 +101,19 @@ registry! {
     schedule::calls::RunSchedule<'_>,
     schedule::calls::SetSchedule<'_>,
     session::change::ChangeTopology<'_>,
-    session::linked::commit::CheckCommit<'_>,
-    session::linked::commit::Commit<'_>,
-    session::linked::consume::BeginDeliveries,
-    session::linked::consume::ChangeSubscription,
-    session::linked::consume::Claim<'_>,
-    session::linked::consume::Configure,
-    session::linked::consume::DeliverAsStream,
-    session::linked::consume::MarkWorker,
-    session::linked::consume::Receive<'_>,
-    session::linked::consume::SetArguments<'_>,
-    session::linked::consume::Subscribe<'_>,
-    session::linked::settle::Acknowledge<'_>,
-    session::linked::settle::Settle<'_>,
+    session::router::commit::CheckCommit<'_>,
+    session::router::commit::Commit<'_>,
+    session::router::consume::BeginDeliveries,
+    session::router::consume::ChangeSubscription,
+    session::router::consume::Claim<'_>,
+    session::router::consume::Configure,
+    session::router::consume::DeliverAsStream,
+    session::router::consume::MarkWorker,
+    session::router::consume::Receive<'_>,
+    session::router::consume::SetArguments<'_>,
+    session::router::consume::Subscribe<'_>,
+    session::router::settle::Acknowledge<'_>,
+    session::router::settle::Settle<'_>,
     session::settle_by_id::AcknowledgeUpTo<'_>,
     session::settle_by_id::AreQueued<'_>,
     session::settle_by_id::SettleIn<'_>,
@@ -157,16 +175,16 @@ registry! {
     sharding::topology::table::StoreRoutes,
 }
 
-fn run<'a, C: Call + Deserialize<'a> + 'a>(
+fn run<'a, On: Target + 'a, C: Call<On> + Deserialize<'a> + 'a>(
     session: &'a mut Session,
     bytes: &'a [u8],
 ) -> Served<'a> {
     Box::pin(async move {
         let call: C = arguments::decode(bytes)?;
-        let rule = session.may_be_repeated().then(|| call.repeat());
+        let rule = session.local().may_be_repeated().then(|| call.repeat());
         let reply = match rule {
             Some(Repeat::Fail) => C::Reply::of_error(Refusal::LeaderChanged)?,
-            _ => call.run_for_link(session).await,
+            _ => call.run_for_link(On::of(session)).await,
         };
         if rule == Some(Repeat::MissingIsDone) && reply.error().is_some_and(Refusal::is_missing) {
             return encode(&Ok::<(), Refusal>(()));
@@ -177,7 +195,7 @@ fn run<'a, C: Call + Deserialize<'a> + 'a>(
 
 /// Describes a call for its fixture, and checks that its reply suits its rule.
 #[cfg(test)]
-fn signature<C: Call + Deserialize<'static>>() -> Signature {
+fn signature<On: Target, C: Call<On> + Deserialize<'static>>() -> Signature {
     use crate::delivery::link::{decode, sample::samples};
     let can_fail = C::Reply::of_error(Refusal::LeaderChanged).is_some();
     for call in samples::<C>().unwrap() {

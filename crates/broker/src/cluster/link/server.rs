@@ -10,10 +10,11 @@ use crate::delivery::link::frame::{Fields, barrier, event, put, put_field, reque
 use crate::delivery::link::{Ending, Stake, encode};
 use crate::message::confirm::ConfirmLevel;
 use crate::session::Session;
-use crate::session::linked::batch::{Received, put_outcomes};
-use crate::session::links::{Outcome, Wait};
-use crate::session::outcome_log::{OutcomeLog, home_record};
-use crate::session::publish_mode::PublishMode;
+use crate::session::local::ShardSession;
+use crate::session::local::batch::{Received, put_outcomes};
+use crate::session::local::outcome_log::{OutcomeLog, home_record};
+use crate::session::local::publish_mode::PublishMode;
+use crate::session::local::way::{Outcome, Wait};
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
 use bytes::Bytes;
@@ -56,12 +57,18 @@ impl Server {
             ending = self.run() => ending,
         };
         outbox.flush();
-        let principal =
-            self.session.shard.lock().engine.principal_of(self.session.id).map(|it| it.0);
+        let principal = self
+            .session
+            .local()
+            .shard
+            .lock()
+            .engine
+            .principal_of(self.session.local().id)
+            .map(|it| it.0);
         let is_outage = ending.map_or(outbox.refusal().is_none(), |it| it == Ending::Interrupted);
         match ending {
             Some(Ending::CloseLost) => self.session.close_lost(),
-            Some(Ending::Leave) => self.session.leave_deliveries(),
+            Some(Ending::Leave) => self.session.router.end(Ending::Leave),
             Some(Ending::Close) => Box::pin(self.session.close_and_wait()).await,
             None if self.resumes_elsewhere() => {
                 self.pause().await;
@@ -77,7 +84,7 @@ impl Server {
 
     /// Returns true if the term is ending, and the next leader will continue the session.
     fn resumes_elsewhere(&self) -> bool {
-        let Session { shard, resumable, id, .. } = &self.session;
+        let ShardSession { shard, resumable, id, .. } = self.session.local();
         resumable.as_ref().filter(|_| shard.phase() > Phase::Serving).is_some_and(|it| {
             let engine = &shard.lock().engine;
             let has_home = engine.homes().contains_key(&it.home) || Bug::HomeEndsInHandover.is_on();
@@ -90,12 +97,12 @@ impl Server {
         let outbox = Arc::clone(self.session.outbox());
         self.requests.window.keep_link();
         {
-            let engine = &mut self.session.shard.lock().engine;
+            let engine = &mut self.session.local().shard.lock().engine;
             // A deposed leader can get here first. The end of the session must delete no queue.
             engine.begin_close();
-            engine.abandon_leases(self.session.id);
+            engine.abandon_leases(self.session.local().id);
         }
-        let after = self.session.last_ticket;
+        let after = self.session.local().last_ticket;
         if self.blocked.is_none() && !self.has_dropped_call {
             self.out.clear();
             put(&mut self.out, event::PAUSED, |_| {});
@@ -108,7 +115,9 @@ impl Server {
 
     /// Drops the stored outcomes of a home's link, and waits until its last acks are committed.
     async fn unlink(&mut self) {
-        let Session { shard, resumable: Some(resumable), last_ticket, .. } = &self.session else {
+        let ShardSession { shard, resumable: Some(resumable), last_ticket, .. } =
+            self.session.local()
+        else {
             return;
         };
         if resumable.stored.is_some() || *last_ticket != Ticket::default() {
@@ -116,7 +125,7 @@ impl Server {
             // If this fails, the outcomes end with the home or the term.
             let _ = append(shard, &[record]).await;
         }
-        let ticket = self.session.settles_queued(Urgency::Soon).await;
+        let ticket = self.session.local_mut().settles_queued(Urgency::Soon).await;
         let _ = self.session.outbox().committed(ticket).await;
     }
 
@@ -129,13 +138,13 @@ impl Server {
             let wait = self.blocked.as_ref().map(|(_, wait)| *wait);
             let (kind, frame) = tokio::select! {
                 next = self.requests.next() => next?,
-                () = self.session.wait_here(wait.unwrap_or(Wait::Alarm)), if wait.is_some() => {
+                () = self.session.local().wait_here(wait.unwrap_or(Wait::Alarm)), if wait.is_some() => {
                     let (publish, _) = self.blocked.take()?;
                     self.publish(publish)?;
                     continue;
                 }
             };
-            if let Some(resumable) = &mut self.session.resumable {
+            if let Some(resumable) = &mut self.session.local_mut().resumable {
                 resumable.request = Fields(&frame).u64().unwrap_or_default();
             }
             match kind {
@@ -143,20 +152,20 @@ impl Server {
                     self.blocked = None;
                     self.publish(Publish { frame, outcomes: Vec::new(), outcome_log: None })?;
                 }
-                request::ACKS => drop(self.session.acknowledge_all(Fields(&frame))),
+                request::ACKS => drop(self.session.local_mut().acknowledge_all(Fields(&frame))),
                 request::CALL => self.call(Fields(&frame)).await?,
                 request::BARRIER => self.barrier(Fields(&frame)).await?,
                 request::GONE => self.session.set_credit(Some(0), None),
                 request::STAKE => {
                     let mut fields = Fields(&frame);
-                    self.session.linked_stake = Stake::from_number(fields.u64()?);
+                    self.session.local_mut().linked_stake = Stake::from_number(fields.u64()?);
                     let names = std::iter::from_fn(|| fields.field());
-                    self.session.job_queues = names.map(Box::from).collect();
+                    self.session.local_mut().job_queues = names.map(Box::from).collect();
                     if let Some((publish, _)) = self.blocked.take() {
                         self.publish(publish)?;
                     }
                 }
-                request::KEEP_LEASES => self.session.keep_leases_here(),
+                request::KEEP_LEASES => self.session.local().keep_leases_here(),
                 request::EXEMPT => self.session.exempt_from_limits(),
                 request::END => {
                     let endings =
@@ -174,26 +183,26 @@ impl Server {
         let mut fields = Fields(&frame);
         let (id, (mode, wants_ids)) = (fields.u64()?, PublishMode::decode(fields.u8()?));
         let session = &mut self.session;
-        session.mode = mode;
-        let received = Received::read(session, fields.0)?;
+        session.local_mut().mode = mode;
+        let received = Received::read(session.local_mut(), fields.0)?;
         let mut headers = received.header_buffers();
         let properties = received.properties(&mut headers);
         let (first_ids, batch) = (received.first_ids(), received.messages(&properties));
         let is_first_attempt = outcome_log.is_none();
         if is_first_attempt {
             let stored;
-            (outcome_log, stored) = session.begin_outcome_log(batch.len());
+            (outcome_log, stored) = session.local().begin_outcome_log(batch.len());
             outcomes = stored.unwrap_or(outcomes);
         }
         if let Some(outcome_log) = &mut outcome_log {
             outcome_log.note(&outcomes);
         }
-        session.buffers.outcome_log = outcome_log;
+        session.local_mut().buffers.outcome_log = outcome_log;
         let in_rest = |(index, id): (usize, _)| Some((index.checked_sub(outcomes.len())?, id));
-        session.buffers.first_ids.extend(first_ids.into_iter().filter_map(in_rest));
-        let published = session.publish_rest(&batch, wants_ids, &mut outcomes);
-        session.buffers.first_ids.clear();
-        let outcome_log = session.buffers.outcome_log.take();
+        session.local_mut().buffers.first_ids.extend(first_ids.into_iter().filter_map(in_rest));
+        let published = session.local_mut().publish_rest(&batch, wants_ids, &mut outcomes);
+        session.local_mut().buffers.first_ids.clear();
+        let outcome_log = session.local_mut().buffers.outcome_log.take();
         // The home learns when a batch waits. One of release 0.4.0 also needs the reason.
         let report = match (is_first_attempt, published) {
             (_, Err(_)) => Some((id, session.consumes_from(batch.get(outcomes.len())?.to))),
@@ -214,18 +223,21 @@ impl Server {
             return Some(());
         }
         // The home finds the text of a denied message by itself.
-        session.reporter.last.take();
+        session.local().reporter.last.take();
         self.put_reply(id, |out| put_outcomes(out, &outcomes));
         let outbox = Arc::clone(self.session.outbox());
         // The ack of a job follows the reply, and may be committed on another shard.
-        if outcome_log.is_none() && self.session.linked_stake == Stake::Nothing {
+        if outcome_log.is_none() && self.session.local().linked_stake == Stake::Nothing {
             outbox.notice(&self.out);
             self.out.clear();
         }
         put_done(&mut self.out, request::PUBLISH, id);
         // The next leader could give the messages other outcomes, so a home gets only final ones.
         if outcome_log.is_none_or(|it| it.is_logged()) {
-            outbox.reply(&self.out, Some((self.session.last_ticket, ConfirmLevel::Committed)));
+            outbox.reply(
+                &self.out,
+                Some((self.session.local().last_ticket, ConfirmLevel::Committed)),
+            );
         } else {
             outbox.notice(&self.out);
         }
@@ -244,9 +256,9 @@ impl Server {
             },
             None => Some(None),
         };
-        self.session.buffers.outcome_log = None;
+        self.session.local_mut().buffers.outcome_log = None;
         self.has_dropped_call |= reply.is_none();
-        if let Session { shard, id, resumable: Some(resumable), .. } = &self.session {
+        if let ShardSession { shard, id, resumable: Some(resumable), .. } = self.session.local() {
             let (engine, writer) = (&mut shard.lock().engine, &self.requests.window.writer);
             report_queue_use(engine, engine.connection_of(*id), resumable.first_link, writer);
         }
@@ -261,7 +273,7 @@ impl Server {
         let id = fields.u64()?;
         let after = match fields.u8()? {
             barrier::HANDLED => Ticket::default(),
-            barrier::COMMITTED_SOON => self.session.settles_queued(Urgency::Soon).await,
+            barrier::COMMITTED_SOON => self.session.local_mut().settles_queued(Urgency::Soon).await,
             _ => {
                 let logged = self.session.settles_logged().await;
                 logged.map_err(|refusal| self.session.outbox().close(refusal)).ok()?
@@ -275,10 +287,10 @@ impl Server {
 
     /// Replaces the contents of `out` with a reply and the events that accompany it.
     fn put_reply(&mut self, id: u64, write: impl FnOnce(&mut Vec<u8>)) {
-        let denial = self.session.reporter.last.take().and_then(|denial| encode(&denial));
+        let denial = self.session.local().reporter.last.take().and_then(|denial| encode(&denial));
         self.out.clear();
         self.out.shrink_to(KEPT_BYTES);
-        if let Some(resumable) = &mut self.session.resumable {
+        if let Some(resumable) = &mut self.session.local_mut().resumable {
             self.out.extend(std::mem::take(&mut resumable.events));
         }
         put(&mut self.out, event::REPLY, |out| {

@@ -12,7 +12,7 @@ use crate::delivery::link::stream::{Open, TransientQueues};
 use crate::delivery::link::{Hello, decode};
 use crate::persistent::linked::LinkedClient;
 use crate::session::Session;
-use crate::session::resumable::Resumable;
+use crate::session::local::resumable::Resumable;
 use crate::shard::phase::Phase;
 use bytes::Bytes;
 use courant_engine::{Handled, QueueId, Refusal, SessionId};
@@ -82,9 +82,14 @@ impl Links {
                 return None;
             }
         };
-        session.shard.lock().engine.set_id_at_home(session.id, hello.home.map(|it| it.1));
+        session
+            .local()
+            .shard
+            .lock()
+            .engine
+            .set_id_at_home(session.local().id, hello.home.map(|it| it.1));
         if self.transient_queues == TransientQueues::Replicated {
-            session.shard.lock().engine.log_transient_queues(session.id);
+            session.local().shard.lock().engine.log_transient_queues(session.local().id);
         }
         let mqtt_client = Some(LinkedClient::boxed(self.broker.persistent_in(&hello.namespace)));
         let resumable = Resumable {
@@ -94,8 +99,8 @@ impl Links {
             mqtt_client,
             ..Resumable::default()
         };
-        session.resumable = Some(Box::new(resumable));
-        self.sessions.insert(id, session.id);
+        session.local_mut().resumable = Some(Box::new(resumable));
+        self.sessions.insert(id, session.local().id);
         Some(Attached { id, session, window })
     }
 
@@ -111,11 +116,17 @@ impl Links {
         let mut link = self.attach(state.id, &state.hello)?;
         link.session.restore_mqtt_client(&state).await;
         for queue in owned {
-            let _ = link.session.shard.lock().engine.adopt_queue(link.session.id, queue);
+            let _ = link
+                .session
+                .local()
+                .shard
+                .lock()
+                .engine
+                .adopt_queue(link.session.local().id, queue);
         }
-        let resumable = link.session.resumable.as_mut()?;
+        let resumable = link.session.local_mut().resumable.as_mut()?;
         (resumable.seen_up_to, resumable.stored) = (state.seen_up_to, stored);
-        link.session.restore(&state, may_load).await;
+        link.session.local_mut().restore(&state, may_load).await;
         Some(link)
     }
 

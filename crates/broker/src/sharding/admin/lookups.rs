@@ -7,7 +7,8 @@ use crate::admin::route_preview::{Trace, deciding_name};
 use crate::message::destination::{Destination, Target};
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
-use crate::session::publish::Outgoing;
+use crate::session::local::ShardSession;
+use crate::session::local::publish::Outgoing;
 use courant_engine::exchange::has_wildcard;
 use courant_engine::partition::ShardSet;
 use courant_engine::{
@@ -35,35 +36,30 @@ impl Session {
         Routed(self)
     }
 
-    /// Returns true if the session asks other shards about their names.
-    fn asks_other_shards(&self) -> bool {
-        self.is_sharded() && !self.is_link()
-    }
-
     /// Like [`Self::exchange_kind`], for any exchange and destination.
     pub(crate) async fn kind_for_binding(
         &mut self,
         exchange: &str,
         to: BindTo<'_>,
     ) -> Result<Option<ExchangeKind>, Refusal> {
-        self.call(FindSourceKind { exchange, to }).await?
+        self.router.call(FindSourceKind { exchange, to }).await?
     }
 
     /// Returns true if a name that the session may configure is an exchange, but not a topic.
     pub(crate) async fn is_other_than_topic(&mut self, name: &str) -> Result<bool, Refusal> {
         let topic = ExchangeOptions::of(ExchangeKind::Fanout);
-        let option = self.call(CompareExchange { name, options: topic }).await?;
+        let option = self.router.call(CompareExchange { name, options: topic }).await?;
         Ok(matches!(option.as_deref(), Some("kind" | "internal")))
     }
 
     /// Like [`Self::exchange`], and also counts the bindings on the exchange's listeners.
     async fn exchange_everywhere(&mut self, name: &str) -> Result<ListedExchange, Refusal> {
         let owner = self.owner(name);
-        let mut exchange = self.call_on(owner, ShowExchange { name }).await??;
+        let mut exchange = self.router.call_on(owner, ShowExchange { name }).await??;
         let listeners =
-            self.call(ListRouteListeners { to: Destination::Exchange(name, b"") }).await?;
+            self.router.call(ListRouteListeners { to: Destination::Exchange(name, b"") }).await?;
         for shard in listeners.without(owner).iter() {
-            match self.call_on(shard, ShowExchange { name }).await? {
+            match self.router.call_on(shard, ShowExchange { name }).await? {
                 Ok(copy) => exchange.bindings += copy.bindings,
                 Err(Refusal::NoSuchExchange) => {}
                 Err(refusal) => return Err(refusal),
@@ -76,17 +72,17 @@ impl Session {
 impl Routed<'_> {
     /// See [`Session::has_exchange`].
     pub async fn has_exchange(self, name: &str) -> bool {
-        self.0.call(HasExchange { name }).await.unwrap_or(false)
+        self.0.router.call(HasExchange { name }).await.unwrap_or(false)
     }
 
     /// See [`Session::is_missing`].
     pub async fn is_missing(self, what: Destination<'_>, operation: Operation) -> bool {
-        self.0.call(IsMissing { what, operation }).await.unwrap_or(false)
+        self.0.router.call(IsMissing { what, operation }).await.unwrap_or(false)
     }
 
     /// See [`Session::exchange`]. The result counts the bindings on all shards.
     pub async fn exchange(self, name: &str) -> Result<ListedExchange, Refusal> {
-        if self.0.asks_other_shards() {
+        if self.0.router.has_links() {
             return Box::pin(self.0.exchange_everywhere(name)).await;
         }
         self.0.exchange(name)
@@ -107,7 +103,7 @@ impl Routed<'_> {
         policies: &QueuePolicies,
     ) -> Option<&'static str> {
         let setting =
-            self.0.call(CompareQueue { name, policies: policies.clone() }).await.ok()??;
+            self.0.router.call(CompareQueue { name, policies: policies.clone() }).await.ok()??;
         Policy::find(&setting).map(|setting| setting.name)
     }
 
@@ -117,7 +113,7 @@ impl Routed<'_> {
         name: &str,
         options: ExchangeOptions<'_>,
     ) -> Option<&'static str> {
-        let option = self.0.call(CompareExchange { name, options }).await.ok()??;
+        let option = self.0.router.call(CompareExchange { name, options }).await.ok()??;
         EXCHANGE_OPTIONS.into_iter().find(|known| *known == option)
     }
 
@@ -125,8 +121,8 @@ impl Routed<'_> {
     pub async fn exchange_kind(self, exchange: &str, to: BindTo<'_>) -> Option<ExchangeKind> {
         let kind = self.0.kind_for_binding(exchange, to).await;
         if let Err(refusal) = kind {
-            self.0.outbox.close(refusal);
-            self.0.outbox.flush();
+            self.0.local().outbox.close(refusal);
+            self.0.local().outbox.flush();
         }
         kind.ok()?
     }
@@ -143,7 +139,7 @@ impl Routed<'_> {
 
     /// See [`Session::allow_hearing`].
     pub async fn allow_hearing(self, exchange: &str, key: &[u8]) -> Result<(), Refusal> {
-        self.0.call(AllowHearing { exchange, key: Bytes::new(key) }).await?
+        self.0.router.call(AllowHearing { exchange, key: Bytes::new(key) }).await?
     }
 
     /// See [`Session::may_publish`]. Every shard knows the permissions, so this asks no other.
@@ -154,13 +150,13 @@ impl Routed<'_> {
 
     /// See [`Session::used_up`]. This checks the quotas of the shard that owns `name`.
     pub async fn used_up(self, name: &str) -> Option<String> {
-        self.0.call_on(self.0.owner(name), FindUsedQuota).await.ok()?
+        self.0.router.call_on(self.0.owner(name), FindUsedQuota).await.ok()?
     }
 
     /// See [`Session::namespace_metadata`]. A node's home asks the leader.
     #[doc(hidden)]
     pub async fn namespace_metadata(self) -> Option<String> {
-        self.0.call(ReadNamespaceMetadata).await.ok()?
+        self.0.router.call(ReadNamespaceMetadata).await.ok()?
     }
 
     /// See [`Session::trace`]. The result has the part of the destination's shard first.
@@ -169,7 +165,7 @@ impl Routed<'_> {
         to: Destination<'_>,
         headers: &[Header<'_>],
     ) -> Result<Trace, Refusal> {
-        if self.0.asks_other_shards() {
+        if self.0.router.has_links() {
             return Box::pin(self.0.trace_everywhere(to, headers)).await;
         }
         self.0.trace(to, headers)
@@ -179,12 +175,12 @@ impl Routed<'_> {
     /// If none would, and the topic is not declared, it fails as a publish does.
     #[doc(hidden)]
     pub async fn has_subscribers(self, topic: &str) -> Result<bool, Refusal> {
-        if !self.0.asks_other_shards() {
-            return has_subscribers(self.0, topic);
+        if !self.0.router.has_links() {
+            return has_subscribers(self.0.local_mut(), topic);
         }
         let mut of_owner = None;
         for shard in self.0.shards_on_route(Destination::Topic(topic), ShardSet::NONE).await? {
-            match self.0.call_on(shard, HasSubscribers { topic }).await? {
+            match self.0.router.call_on(shard, HasSubscribers { topic }).await? {
                 Ok(true) => return Ok(true),
                 other => of_owner = of_owner.or(Some(other)),
             }
@@ -194,7 +190,7 @@ impl Routed<'_> {
 
     /// See [`Session::explain_publishing`].
     pub async fn explain_publishing(self, to: Destination<'_>) -> Result<Vec<Finding>, Refusal> {
-        if self.0.asks_other_shards() {
+        if self.0.router.has_links() {
             return Box::pin(self.0.explain_publishing_everywhere(to)).await;
         }
         self.0.explain_publishing(to)
@@ -202,18 +198,18 @@ impl Routed<'_> {
 
     /// See [`Session::original_of`]. This asks only the first shard of the message.
     pub async fn original_of(self, message: &Outgoing<'_>) -> Option<(MessageId, u32)> {
-        let shard = self.0.way_of(message).await.ok()?.first;
+        let shard = self.0.router.way_of(message).await.ok()?.first;
         if shard == self.0.here() {
             return self.0.original_of(message);
         }
-        let to = self.0.known.get(message.to.0 as usize)?.publish();
+        let to = self.0.local().known.get(message.to.0 as usize)?.publish();
         let (to, key) = (Target::from(to), Bytes::new(message.properties.dedup_key?));
         let (to, headers) = (to.publish(b""), message.properties.headers.to_vec());
-        self.0.call_on(shard, FindOriginal { to, key, headers }).await.ok()?
+        self.0.router.call_on(shard, FindOriginal { to, key, headers }).await.ok()?
     }
 }
 
-fn has_subscribers(session: &mut Session, topic: &str) -> Result<bool, Refusal> {
+fn has_subscribers(session: &mut ShardSession, topic: &str) -> Result<bool, Refusal> {
     let to = session.destination(Destination::Topic(topic));
     session.local_route(&Outgoing::empty(to)).map(|route| route.is_some())
 }
@@ -235,7 +231,7 @@ impl Call for HasSubscribers<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         has_subscribers(session, self.topic)
     }
 }
@@ -257,7 +253,7 @@ impl Call for HasExchange<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.has_exchange(self.name)
     }
 }
@@ -281,7 +277,7 @@ impl Call for IsMissing<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.is_missing(self.what, self.operation)
     }
 }
@@ -303,7 +299,7 @@ impl Call for ShowExchange<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.exchange(self.name)
     }
 }
@@ -326,7 +322,7 @@ impl Call for CompareQueue<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.difference(self.name, &self.policies).map(str::to_owned)
     }
 }
@@ -350,7 +346,7 @@ impl Call for CompareExchange<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.exchange_difference(self.name, self.options).map(str::to_owned)
     }
 }
@@ -376,7 +372,7 @@ impl Call for FindSourceKind<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.source_kind(self.exchange, self.to).await
     }
 }
@@ -400,7 +396,7 @@ impl Call for AllowHearing<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.allow_hearing(self.exchange, &self.key[..])
     }
 }
@@ -420,7 +416,7 @@ impl Call for ReadNamespaceMetadata {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.namespace_metadata()
     }
 }
@@ -440,7 +436,7 @@ impl Call for FindUsedQuota {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.used_up()
     }
 }
@@ -467,7 +463,7 @@ impl Call for FindOriginal<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { to, key, headers } = self;
         let dedup_key = Some(&key[..]);
         let properties = &Properties { headers: &headers, dedup_key, ..Properties::NONE };

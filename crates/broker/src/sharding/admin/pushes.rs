@@ -8,6 +8,7 @@ use crate::error::Refused;
 use crate::push::{PushReport, Secret};
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use crate::sharding::admin::merged::{Merged, merge_by_name};
 use courant_engine::Refusal;
 use courant_engine::collections::OrderBy as _;
@@ -50,7 +51,7 @@ impl Call for ServePush<'_> {
         }
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.serve_push(self.wanted).await
     }
 }
@@ -73,7 +74,7 @@ impl Call for ListQueuePushes<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.pushes_of(self.queue)
     }
 }
@@ -96,7 +97,7 @@ impl Call for CheckPushQueue<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue } = self;
         {
             let state = session.shard.lock();
@@ -114,7 +115,7 @@ impl Session {
     /// Sends a request to the shard that owns its subscription, or to all shards for a list.
     pub(crate) async fn run_push(&mut self, wanted: PushRequest<'_>) -> Result<PushReply, Refused> {
         let name = match wanted {
-            _ if !self.is_sharded() => return self.serve_push(wanted).await,
+            _ if !self.is_sharded() => return self.local_mut().serve_push(wanted).await,
             PushRequest::List(after, count) => {
                 return self.merge_pushes(after.as_deref(), count).await;
             }
@@ -124,11 +125,11 @@ impl Session {
             | PushRequest::Rotate(name)
             | PushRequest::Delete(name) => name,
         };
-        let reply = self.call(ServePush { wanted }).await;
+        let reply = self.router.call(ServePush { wanted }).await;
         let mut reply = reply.map_err(|refusal| Refused::about(refusal, name))??;
         if let PushReply::Push { report, secret, .. } = &mut reply {
             report.secret = secret.as_deref().and_then(Secret::parse);
-            self.note_missing_queues(std::slice::from_mut(&mut **report)).await;
+            self.local().note_missing_queues(std::slice::from_mut(&mut **report)).await;
         }
         Ok(reply)
     }
@@ -140,8 +141,8 @@ impl Session {
     ) -> Result<PushReply, Refused> {
         let count = count.clamp(1, PAGE_MAX);
         let wanted = || PushRequest::List(after.map(str::to_owned), count);
-        let mut replies = self.gather(ServePush { wanted: wanted() }.request()).await;
-        replies.push((self.here(), Ok(self.serve_push(wanted()).await)));
+        let mut replies = self.router.gather(ServePush { wanted: wanted() }.request()).await;
+        replies.push((self.here(), Ok(self.local_mut().serve_push(wanted()).await)));
         let mut parts = Merged::whole(Vec::new());
         for (shard, reply) in replies {
             match reply {
@@ -156,10 +157,12 @@ impl Session {
         }
         let (merged, next) = merge_by_name(parts.complete()?, count);
         let mut reports: Vec<_> = merged.into_iter().map(|(_, report)| report).collect();
-        self.note_missing_queues(&mut reports).await;
+        self.local().note_missing_queues(&mut reports).await;
         Ok(PushReply::Pushes(reports, next))
     }
+}
 
+impl ShardSession {
     /// Adds the subscriptions of a queue that other shards store. Returns the shards that have not
     /// responded. The session of a link does not reach other shards by itself.
     pub(crate) async fn add_remote_pushes_of(
@@ -169,7 +172,7 @@ impl Session {
     ) -> ShardSet {
         let Ok(asking) = self.detached() else { return self.shards().without(self.here()) };
         let mut missing = ShardSet::NONE;
-        for (shard, found) in asking.gather(ListQueuePushes { queue }.request()).await {
+        for (shard, found) in asking.router.gather(ListQueuePushes { queue }.request()).await {
             match found {
                 Ok(found) => pushes.extend(found),
                 Err(_) => missing = missing.with(shard),

@@ -2,6 +2,7 @@
 
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use courant_engine::{PolicyRule, Refusal};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -24,7 +25,7 @@ impl Call for CheckAlternate {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.check_alternate_here(&self.rule).await
     }
 }
@@ -39,15 +40,22 @@ impl Session {
         if !self.is_sharded() || self.is_at_home() || rule.alternate.is_none() {
             return Ok(());
         }
-        let admitted =
-            self.shard.lock().engine.admit_policy(self.id, &Arc::new(rule.clone())).err();
+        let admitted = self
+            .local()
+            .shard
+            .lock()
+            .engine
+            .admit_policy(self.local().id, &Arc::new(rule.clone()))
+            .err();
         if admitted == Some(Refusal::NotAllowed) {
             return Err(Refusal::NotAllowed);
         }
-        self.check_alternate_here(rule).await?;
-        self.ask_others(CheckAlternate { rule: rule.clone() }.request()).await
+        self.local().check_alternate_here(rule).await?;
+        self.local_mut().ask_others(CheckAlternate { rule: rule.clone() }.request()).await
     }
+}
 
+impl ShardSession {
     async fn check_alternate_here(&self, rule: &PolicyRule) -> Result<(), Refusal> {
         self.shard.start_routing_table().await?;
         let shared = self.shard.lock().engine.shared_under_policy(self.id, rule)?;

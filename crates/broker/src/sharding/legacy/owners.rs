@@ -1,12 +1,14 @@
 //! Finds the shards of a message by asking the owner of its exchange for the listeners.
 
 use crate::delivery::link::decode;
-use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
-use crate::session::links::{Question, Way};
-use crate::session::publish::Outgoing;
+use crate::session::local::ShardSession;
+use crate::session::local::publish::Outgoing;
+use crate::session::local::way::Way;
+use crate::session::router::Router;
+use crate::session::router::links::Question;
+use crate::session::router::ways::parts;
 use crate::sharding::messages::parcel::owning_name;
-use crate::sharding::messages::ways::parts;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Publish, Refusal};
 use serde::{Deserialize, Serialize};
@@ -31,7 +33,7 @@ impl Call for ListListeners<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { destinations } = self;
         let engine = &session.shard.lock().engine;
         destinations.into_iter().map(|to| engine.listeners(session.id, to)).collect()
@@ -48,16 +50,16 @@ impl Question {
     }
 }
 
-impl Session {
+impl Router {
     /// Adds the listeners that this shard knows, and asks the owners for the others.
     pub(crate) fn ask_owners(&mut self, all: &[Outgoing<'_>], ways: &mut [Way]) -> Vec<Question> {
         let mut asked = BTreeMap::<u16, (Vec<_>, Vec<_>)>::new();
         for (index, (message, way)) in all.iter().zip(ways).enumerate() {
-            let known = self.known.get(message.to.0 as usize).filter(|it| it.is_routed());
+            let known = self.local.known.get(message.to.0 as usize).filter(|it| it.is_routed());
             for part in known.map(parts).unwrap_or_default() {
-                let owner = self.shard_of(owning_name(part));
-                if owner == self.here() {
-                    way.shards.add(self.shard.lock().engine.listeners(self.id, part));
+                let owner = self.local.shard_of(owning_name(part));
+                if owner == self.local.here() {
+                    way.shards.add(self.local.shard.lock().engine.listeners(self.local.id, part));
                 } else {
                     let (indexes, parts) = asked.entry(owner).or_default();
                     indexes.push(index);
@@ -65,11 +67,11 @@ impl Session {
                 }
             }
         }
-        let Some(links) = &mut self.links else { return Vec::new() };
+        let Some(links) = self.role.links_mut() else { return Vec::new() };
         let ask = |(owner, (indexes, parts))| {
             let request = ListListeners { destinations: parts }.request();
             let arguments = request.arguments.unwrap_or_default();
-            let pending = links.to(owner, &self.outbox).start_call(request.name, &arguments);
+            let pending = links.to(owner, &self.local.outbox).start_call(request.name, &arguments);
             Question { pending, indexes }
         };
         asked.into_iter().map(ask).collect()

@@ -3,8 +3,8 @@
 use crate::delivery::link::Request;
 use crate::jobs::forward::{Moved, Once};
 use crate::jobs::mover::requested_delay;
-use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use crate::shard::state::State;
 use crate::sharding::messages::parcel::{
     Arrival, Forwarded, destinations, is_unroutable, may_pass,
@@ -32,7 +32,7 @@ impl Call for AcceptForwarded {
         Repeat::FromStoredOutcome
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.accept_forwarded(&self.batch).await
     }
 }
@@ -48,7 +48,7 @@ impl AcceptForwarded {
     }
 }
 
-impl Session {
+impl ShardSession {
     async fn accept_forwarded(&mut self, batch: &[Forwarded]) -> Result<Vec<Arrival>, Refusal> {
         let (mut arrivals, mut paused) = (Vec::with_capacity(batch.len()), HashMap::new());
         for message in batch {

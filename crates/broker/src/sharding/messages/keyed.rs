@@ -6,10 +6,11 @@ use crate::message::confirm::ConfirmLevel;
 use crate::message::envelope;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
-use crate::session::links::Way;
-use crate::session::publish::{DestinationId, Outgoing, REFUSED_PAUSE};
-use crate::session::publish_mode::{PartialDelivery, PublishMode};
-use crate::session::transaction::With;
+use crate::session::local::ShardSession;
+use crate::session::local::publish::{DestinationId, Outgoing, REFUSED_PAUSE};
+use crate::session::local::publish_mode::{PartialDelivery, PublishMode};
+use crate::session::local::transaction::With;
+use crate::session::local::way::Way;
 use crate::sharding::messages::parcel::{Address, Parcel, is_unroutable};
 use courant_engine::partition::ShardSet;
 use courant_engine::{Header, Properties, Refusal, Route};
@@ -46,7 +47,7 @@ impl Call for PublishKeyed {
         Repeat::FromStoredOutcome
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { parcel, accepts_partial } = self;
         let mut mode = PublishMode::default();
         if accepts_partial {
@@ -75,7 +76,7 @@ impl Call for PublishWithModes {
         Repeat::FromStoredOutcome
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.publish_parcel(&self.parcel, PublishMode::decode(self.modes).0).await
     }
 }
@@ -110,16 +111,18 @@ impl Session {
         if !self.is_sharded() {
             return Ok(false);
         }
-        self.update_linked_stake();
+        self.router.update_linked_stake();
         // A home repeats its calls at the next leader.
         let random = self.is_at_home().then(|| RandomState::new().hash_one(0).to_le_bytes());
         let key =
             random.as_ref().filter(|_| key.is_empty() && message.is_durable).map_or(key, |it| it);
-        let (way, mut sent) = (self.way_of(&message).await?, Sent::default());
+        let (way, mut sent) = (self.router.way_of(&message).await?, Sent::default());
         let published = loop {
             match Box::pin(self.publish_beyond((message, &way), key, &mut sent)).await {
                 // Waiting here keeps the message from the shards that already have it.
-                Err(refusal) if self.mode.waits_after(refusal) && !self.outbox().is_closed() => {
+                Err(refusal)
+                    if self.local().mode.waits_after(refusal) && !self.outbox().is_closed() =>
+                {
                     tokio::time::sleep(REFUSED_PAUSE).await;
                 }
                 published => break published,
@@ -127,10 +130,10 @@ impl Session {
         };
         // A home cannot tell whether shard 0 has a recipient.
         let has_recipient =
-            |it: &Self| it.is_at_home() || matches!(it.local_route(&message), Ok(Some(_)));
+            |it: &Self| it.is_at_home() || matches!(it.local().local_route(&message), Ok(Some(_)));
         match published {
             Err(full)
-                if self.mode.partial_delivery.tolerates(full)
+                if self.local().mode.partial_delivery.tolerates(full)
                     && (sent.is_routed || has_recipient(self)) =>
             {
                 self.drop_rejected(message.to, full);
@@ -151,17 +154,19 @@ impl Session {
         sent: &mut Sent,
     ) -> Result<(), Refusal> {
         sent.missing = None;
-        let (shards, mut rejection) = (way.shards.without(self.local_shard()), None);
+        let (shards, mut rejection) = (way.shards.without(self.router.local_shard()), None);
         for shard in ShardSet(shards.0 & !sent.shards.0).iter() {
-            let parcel = self.parcel_of(shard, &message, way, key)?;
+            let parcel = self.local().parcel_of(shard, &message, way, key)?;
             let mut reply = self
-                .call_on(shard, PublishWithModes { parcel, modes: self.mode.encode(false) })
+                .router
+                .call_on(shard, PublishWithModes { parcel, modes: self.local().mode.encode(false) })
                 .await;
             if reply == Err(Refusal::NotSupported) {
                 // That shard's leader runs an earlier release.
-                let accepts_partial = self.mode.partial_delivery.tolerates(Refusal::QueueFull);
-                let parcel = self.parcel_of(shard, &message, way, key)?;
-                reply = self.call_on(shard, PublishKeyed { parcel, accepts_partial }).await;
+                let accepts_partial =
+                    self.local().mode.partial_delivery.tolerates(Refusal::QueueFull);
+                let parcel = self.local().parcel_of(shard, &message, way, key)?;
+                reply = self.router.call_on(shard, PublishKeyed { parcel, accepts_partial }).await;
             }
             match reply? {
                 Ok(is_routed) => {
@@ -171,7 +176,8 @@ impl Session {
                 Err(refusal) if is_unroutable(refusal) => sent.missing = Some(refusal),
                 // Callers may tolerate a full queue, so it must not hide another error.
                 Err(full @ (Refusal::QueueFull | Refusal::MessageTooLargeForQueue)) => {
-                    let is_final = |it: &Refusal| !self.mode.partial_delivery.tolerates(*it);
+                    let is_final =
+                        |it: &Refusal| !self.local().mode.partial_delivery.tolerates(*it);
                     rejection = rejection.filter(is_final).or(Some(full));
                 }
                 Err(refusal) => rejection = Some(refusal),
@@ -179,7 +185,9 @@ impl Session {
         }
         rejection.map_or(Ok(()), Err)
     }
+}
 
+impl ShardSession {
     /// Encodes a message for another shard.
     pub(crate) fn parcel_of(
         &self,
@@ -199,14 +207,6 @@ impl Session {
     pub(crate) fn destination_of(&mut self, parcel: &Parcel) -> DestinationId {
         let (to, here) = (self.destination(parcel.to.destination()), self.here());
         parcel.plan.as_ref().map_or(to, |plan| self.known.planned(to, here, plan.part(here)))
-    }
-
-    /// Starts a session of the same user that publishes only on this shard. Its destinations and
-    /// modes do not affect this session.
-    pub(crate) fn local_twin(&self) -> Result<Self, Refusal> {
-        let mut local = self.detached()?;
-        local.publish_locally(true);
-        Ok(local)
     }
 
     /// Returns the route of a message on this shard, or `None` if it has neither a queue nor a live
@@ -229,7 +229,9 @@ impl Session {
         parcel: &Parcel,
         mode: PublishMode,
     ) -> Result<bool, Refusal> {
-        let mut local = self.local_twin()?;
+        // The destinations and modes of a twin do not affect this session.
+        let mut twin = self.detached()?;
+        let local = twin.local_mut();
         local.mode = PublishMode { skips_live: self.may_be_repeated(), ..mode };
         local.linked_stake = self.linked_stake;
         local.acts_for = Some(self.id);

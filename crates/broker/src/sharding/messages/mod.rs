@@ -1,6 +1,6 @@
 //! Messages that go to other shards.
 //!
-//! - `ways.rs` finds the shards of a message. `split_commit.rs` commits a transaction on several.
+//! - `split_commit.rs` commits a transaction on several shards.
 //! - `parcel.rs` encodes the broker's own messages. `crossing.rs` sends dead letters, and
 //!   `forwarded.rs` receives them.
 //! - `keyed.rs` sends a message that must not arrive twice, such as a run from `schedules.rs`.
@@ -13,4 +13,3 @@ pub(crate) mod parcel;
 pub(crate) mod receipts;
 pub(crate) mod schedules;
 pub(crate) mod split_commit;
-pub(crate) mod ways;

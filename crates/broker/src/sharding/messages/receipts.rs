@@ -12,6 +12,7 @@
 //! relay reads all receipts again.
 
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -27,9 +28,9 @@ use tokio::task::JoinSet;
 use crate::delivery::link::Request;
 use crate::message::confirm::ConfirmLevel;
 use crate::session::Session;
-use crate::session::links::Way;
-use crate::session::publish::Outgoing;
-use crate::session::transaction::With;
+use crate::session::local::publish::Outgoing;
+use crate::session::local::transaction::With;
+use crate::session::local::way::Way;
 use crate::sharding::messages::parcel::{
     Address, BATCH_BYTES_MAX, CALL_TIME_MAX, Parcel, is_unroutable,
 };
@@ -148,7 +149,7 @@ impl ShardReceipts {
         session: &mut Session,
         batch: &[(&[u8], Outgoing<'_>)],
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        let ways = session.ways_of(&batch.iter().map(|it| it.1).collect::<Vec<_>>()).await?;
+        let ways = session.router.ways_of(&batch.iter().map(|it| it.1).collect::<Vec<_>>()).await?;
         let count = self.partition.count();
         if usize::from(count) != self.tokens.len() {
             return Err(Refusal::ShardsChanging);
@@ -169,8 +170,12 @@ impl ShardReceipts {
                         rows[at].note(*refusal);
                         continue;
                     }
-                    let parcel =
-                        session.parcel_of(shard, &batch[at].1, &ways[at], &self.last[at])?;
+                    let parcel = session.local().parcel_of(
+                        shard,
+                        &batch[at].1,
+                        &ways[at],
+                        &self.last[at],
+                    )?;
                     bytes += parcel.body.len();
                     parcels.push(parcel);
                     sent.push(at);
@@ -205,7 +210,8 @@ impl ShardReceipts {
         self.last.clear();
         let mut rows = Vec::new();
         for ((key, message), Way { shards, .. }) in batch.iter().zip(ways) {
-            let route = session.known.get(message.to.0 as usize).ok_or(Refusal::NoSuchQueue)?;
+            let route =
+                session.local().known.get(message.to.0 as usize).ok_or(Refusal::NoSuchQueue)?;
             let to = Address::from(route.publish());
             let id = to.hash_key("", key).to_le_bytes();
             self.last.push(id);
@@ -227,7 +233,8 @@ impl ShardReceipts {
             return Ok(vec![Err(Refusal::NoLeader); count]);
         };
         self.dirty = self.dirty.with(shard);
-        let call = session.call_on(shard, PublishRows { queue: &self.queue, token, parcels });
+        let call =
+            session.router.call_on(shard, PublishRows { queue: &self.queue, token, parcels });
         let reply = tokio::time::timeout(CALL_TIME_MAX, call).await;
         let results = reply.unwrap_or(Err(Refusal::NoLeader))??;
         if results.len() == count { Ok(results) } else { Err(Refusal::NotSupported) }
@@ -269,7 +276,7 @@ pub(crate) struct OpenReceipts<'a> {
     queue: &'a str,
 }
 
-impl Call for OpenReceipts<'_> {
+impl Call<Session> for OpenReceipts<'_> {
     const NAME: &'static str = "open_receipts_at";
     type Reply = Result<(u64, ByteBuf), Refusal>;
 
@@ -283,19 +290,24 @@ impl Call for OpenReceipts<'_> {
 
     async fn run(self, session: &mut Session) -> Self::Reply {
         let Self { queue } = self;
-        let jobs = Arc::clone(&session.jobs);
+        let jobs = Arc::clone(&session.local().jobs);
         let mut relays = jobs.relays.lock().await;
         relays.remove(queue);
         session.grant_queues(&[queue]);
-        session.have_internal_queue(queue).await?;
+        session.local_mut().have_internal_queue(queue).await?;
         // The number of this record is unique, and its commit makes all earlier receipts visible.
-        let body = session.record_body(queue, &Properties::NONE, b"");
+        let body = session.local().record_body(queue, &Properties::NONE, b"");
         let token = session.store_record(queue, &body, None).await?.seq;
         session.published().await?;
         // A receipt from before shards were added has another format, and any length.
         let receipts = session.read_receipts(queue).await?;
         let rows: Vec<_> = receipts.iter().flat_map(|it| it.as_chunks::<16>().0.concat()).collect();
-        let route = session.shard.lock().engine.resolve(session.id, Publish::Queue(queue))?;
+        let route = session
+            .local()
+            .shard
+            .lock()
+            .engine
+            .resolve(session.local().id, Publish::Queue(queue))?;
         relays.insert(queue.to_owned(), (token, route));
         Ok((token, ByteBuf::from(rows)))
     }
@@ -321,9 +333,11 @@ impl Call for PublishRows<'_> {
         Repeat::Fail
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, token, parcels } = self;
-        let mut local = session.local_twin()?;
+        // The destinations of a twin do not affect this session.
+        let mut twin = session.detached()?;
+        let local = twin.local_mut();
         let results = local.publish_rows((queue, token), &parcels).await?;
         local.published().await?;
         Ok(results)
@@ -338,7 +352,7 @@ pub(crate) struct ClearReceipts<'a> {
     kept: ByteBuf,
 }
 
-impl Call for ClearReceipts<'_> {
+impl Call<Session> for ClearReceipts<'_> {
     const NAME: &'static str = "clear_receipts_at";
     type Reply = Result<(), Refusal>;
 
@@ -352,7 +366,7 @@ impl Call for ClearReceipts<'_> {
 
     async fn run(self, session: &mut Session) -> Self::Reply {
         let Self { queue, token, kept } = self;
-        let jobs = Arc::clone(&session.jobs);
+        let jobs = Arc::clone(&session.local().jobs);
         let relays = jobs.relays.lock().await;
         if relays.get(queue).is_none_or(|(current, _)| *current != token) {
             return Err(Refusal::LeaderChanged);
@@ -361,7 +375,7 @@ impl Call for ClearReceipts<'_> {
         let kept: HashSet<RowId> = kept.as_chunks::<16>().0.iter().copied().collect();
         let mut ids = Vec::new();
         if kept.is_empty() {
-            ids = session.receipt_ids(queue).await?;
+            ids = session.local_mut().receipt_ids(queue).await?;
         } else {
             for record in session.read_records(queue).await? {
                 if !record.payload().as_chunks::<16>().0.iter().any(|row| kept.contains(row)) {
@@ -381,6 +395,13 @@ impl Session {
     /// an error.
     #[doc(hidden)]
     pub fn check_route(&mut self, message: &Outgoing<'_>) -> Result<bool, Refusal> {
+        self.local_mut().check_route(message)
+    }
+}
+
+impl ShardSession {
+    /// Returns whether a message has a recipient on this shard.
+    pub(crate) fn check_route(&mut self, message: &Outgoing<'_>) -> Result<bool, Refusal> {
         let route = self.local_route(message);
         let known = self.known.get_mut(message.to.0 as usize).ok_or(Refusal::NoSuchQueue)?;
         if matches!(route, Err(Refusal::NotAllowed)) {

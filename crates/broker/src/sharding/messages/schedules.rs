@@ -10,7 +10,8 @@ use crate::schedule::{Definition, message_of, outgoing};
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::embedded::EmbeddedSession;
-use crate::session::transaction::{Run, With};
+use crate::session::local::ShardSession;
+use crate::session::local::transaction::{Run, With};
 use crate::sharding::messages::keyed::Sent;
 use crate::sharding::messages::parcel::{Address, CALL_TIME_MAX, is_unroutable, owner_of};
 use crate::sharding::partition::Partition;
@@ -44,12 +45,69 @@ impl Call for ProbeDestination {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.probe_destination(&self.to)
     }
 }
 
 impl Session {
+    /// Publishes a schedule's message on the other shards, and then here together with its run.
+    async fn run_across(
+        &mut self,
+        (definition, body): (&Definition, &[u8]),
+        run: Run,
+        sent: &mut Sent,
+    ) -> Result<(), Refusal> {
+        // A run on request covers no due time, and is never a duplicate.
+        let (key, due_ms) = match run.done_ms {
+            0 => (String::new(), run.ran_ms),
+            due_ms => (format!("schedule {due_ms} {}", run.name), due_ms),
+        };
+        let to = self.destination(definition.to());
+        let (mut headers, times) = (Vec::new(), (due_ms, self.now_ms()));
+        let (properties, payload) = message_of(body, definition, times, &mut headers);
+        let message = outgoing(to, &properties, payload);
+        let way = self.router.way_of(&message).await?;
+        self.publish_beyond((message, &way), key.as_bytes(), sent).await?;
+        let message = self.local_mut().own_part(&message, &way);
+        let is_local = match self.local().local_route(&message) {
+            Ok(route) => route.is_some(),
+            Err(refusal) if is_unroutable(refusal) && !sent.shards.is_empty() => false,
+            Err(refusal) if is_unroutable(refusal) => return Err(sent.missing.unwrap_or(refusal)),
+            Err(refusal) => return Err(refusal),
+        };
+        if !is_local
+            && !sent.is_routed
+            && definition.kind == "exchange"
+            && definition.name != ALL_TOPICS
+        {
+            self.local().reporter.dropped("unroutable", &definition.name, 1);
+        }
+        self.publish_locally(true);
+        let batch = if is_local { std::slice::from_ref(&message) } else { &[] };
+        self.local_mut()
+            .publish_with(batch, With::Run(run))
+            .await
+            .map_err(|error| error.refusal)?;
+        self.published().await
+    }
+
+    async fn run_due(
+        &mut self,
+        (definition, template): (&Definition, u64),
+        run: Run,
+        sent: &mut Sent,
+    ) -> Result<(), Refusal> {
+        // The schedule can have changed while this run waited for its turn.
+        let current =
+            self.local().schedule(run.name.as_str())?.filter(|(_, it)| it.template == template);
+        let (_, schedule) = current.ok_or(Refusal::NoSuchSchedule)?;
+        let body = self.local().template_of(&schedule).await?;
+        self.run_across((definition, &body), run, sent).await
+    }
+}
+
+impl ShardSession {
     /// Fails if the destination does not exist or this session may not publish to it.
     pub(crate) async fn look_at(&self, to: Destination<'_>) -> Result<(), Refused> {
         let address = Address::from(Target::from(to).publish(b""));
@@ -94,44 +152,6 @@ impl Session {
     ) -> Result<(), Refusal> {
         self.may_publish(definition.to())?;
         self.detached()?.run_across((definition, body), run, &mut Sent::default()).await
-    }
-
-    /// Publishes a schedule's message on the other shards, and then here together with its run.
-    async fn run_across(
-        &mut self,
-        (definition, body): (&Definition, &[u8]),
-        run: Run,
-        sent: &mut Sent,
-    ) -> Result<(), Refusal> {
-        // A run on request covers no due time, and is never a duplicate.
-        let (key, due_ms) = match run.done_ms {
-            0 => (String::new(), run.ran_ms),
-            due_ms => (format!("schedule {due_ms} {}", run.name), due_ms),
-        };
-        let to = self.destination(definition.to());
-        let (mut headers, times) = (Vec::new(), (due_ms, self.now_ms()));
-        let (properties, payload) = message_of(body, definition, times, &mut headers);
-        let message = outgoing(to, &properties, payload);
-        let way = self.way_of(&message).await?;
-        self.publish_beyond((message, &way), key.as_bytes(), sent).await?;
-        let message = self.own_part(&message, &way);
-        let is_local = match self.local_route(&message) {
-            Ok(route) => route.is_some(),
-            Err(refusal) if is_unroutable(refusal) && !sent.shards.is_empty() => false,
-            Err(refusal) if is_unroutable(refusal) => return Err(sent.missing.unwrap_or(refusal)),
-            Err(refusal) => return Err(refusal),
-        };
-        if !is_local
-            && !sent.is_routed
-            && definition.kind == "exchange"
-            && definition.name != ALL_TOPICS
-        {
-            self.reporter.dropped("unroutable", &definition.name, 1);
-        }
-        self.publish_locally(true);
-        let batch = if is_local { std::slice::from_ref(&message) } else { &[] };
-        self.publish_with(batch, With::Run(run)).await.map_err(|error| error.refusal)?;
-        self.published().await
     }
 }
 
@@ -195,20 +215,5 @@ impl Runs {
             scheduler.unpark();
         };
         self.tasks.spawn_on(task, &self.partition.runtime);
-    }
-}
-
-impl Session {
-    async fn run_due(
-        &mut self,
-        (definition, template): (&Definition, u64),
-        run: Run,
-        sent: &mut Sent,
-    ) -> Result<(), Refusal> {
-        // The schedule can have changed while this run waited for its turn.
-        let current = self.schedule(run.name.as_str())?.filter(|(_, it)| it.template == template);
-        let (_, schedule) = current.ok_or(Refusal::NoSuchSchedule)?;
-        let body = self.template_of(&schedule).await?;
-        self.run_across((definition, &body), run, sent).await
     }
 }

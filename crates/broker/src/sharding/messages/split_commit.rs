@@ -5,10 +5,10 @@
 //! some parts, but never an ack without all messages.
 
 use crate::session::Session;
-use crate::session::linked::part::combine;
-use crate::session::links::{Share, Way};
-use crate::session::publish::{Outgoing, Published};
-use crate::session::transaction::TransactionError;
+use crate::session::local::part::combine;
+use crate::session::local::publish::{Outgoing, Published};
+use crate::session::local::transaction::TransactionError;
+use crate::session::local::way::{Share, Way};
 use courant_engine::exchange::PROVIDED;
 use courant_engine::{Refusal, Selector, Verdict};
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ impl Session {
         batch: &[Outgoing<'_>],
         verdicts: &[(Selector, Verdict)],
     ) -> Result<(), TransactionError> {
-        let ways = self.ways_of(batch).await;
+        let ways = self.router.ways_of(batch).await;
         let ways = ways.map_err(|refusal| TransactionError { place: 0, refusal })?;
         let mut messages = BTreeMap::<u16, Messages<'_>>::new();
         for (index, (message, way)) in batch.iter().zip(&ways).enumerate() {
@@ -48,7 +48,7 @@ impl Session {
         }
         let mut acks = BTreeMap::<u16, Vec<_>>::new();
         for verdict in verdicts {
-            acks.entry(self.delivered_by(verdict.0).unwrap_or(self.here()))
+            acks.entry(self.router.delivered_by(verdict.0).unwrap_or(self.here()))
                 .or_default()
                 .push(*verdict);
         }
@@ -58,16 +58,16 @@ impl Session {
                 self.commit_messages(*shard, part, is_dry_run, &mut outcomes).await?;
             }
             for (shard, part) in &acks {
-                let done = self.commit_on(*shard, &[], (None, part), is_dry_run).await;
+                let done = self.router.commit_on(*shard, &[], (None, part), is_dry_run).await;
                 done.map_err(|it| TransactionError { place: batch.len(), ..it })?;
             }
         }
         for ((message, way), outcome) in batch.iter().zip(&ways).zip(&outcomes) {
             if outcome.is_ok_and(|it| it.is_unroutable) && way.shards.len() > 1 {
-                self.reporter.dropped("unroutable", self.name_of(message.to), 1);
+                self.local().reporter.dropped("unroutable", self.name_of(message.to), 1);
             }
         }
-        self.buffers.outcomes = outcomes;
+        self.local_mut().buffers.outcomes = outcomes;
         Ok(())
     }
 
@@ -81,7 +81,7 @@ impl Session {
     ) -> Result<(), TransactionError> {
         while !part.is_empty() {
             let batch: Vec<_> = part.iter().map(|it| it.1).collect();
-            let done = self.commit_on(shard, &batch, (None, &[]), is_dry_run).await;
+            let done = self.router.commit_on(shard, &batch, (None, &[]), is_dry_run).await;
             let Err(TransactionError { place, refusal }) = done else { break };
             let (place, (Outgoing { to, .. }, way)) = *part.get(place).unwrap_or(&part[0]);
             let is_optional =

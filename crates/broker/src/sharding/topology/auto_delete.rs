@@ -6,8 +6,8 @@
 use super::lease::WAIT_MAX;
 use super::table::{POLL_TIME, alive};
 use crate::platform::tasks;
-use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use crate::shard::Shard;
 use crate::sharding::partition::Partition;
 use courant_engine::bugs::Bug;
@@ -45,7 +45,7 @@ pub(super) fn delete_if_unused(shard: &Arc<Shard>, partition: Partition, place: 
     });
 }
 
-impl Session {
+impl ShardSession {
     /// Waits for the deletions that have begun since the routes had `version`, because a client
     /// expects an auto-delete exchange to end with its last binding. Call this after the report.
     /// It gives up early while a shard has no leader.
@@ -109,7 +109,7 @@ impl Call for DeleteUnused<'_> {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { name, id } = self;
         let shard = Arc::clone(&session.shard);
         let declared = || shard.routing.redeclared.lock().get(&id).copied();

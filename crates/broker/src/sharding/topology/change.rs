@@ -1,6 +1,6 @@
 //! Makes a change on the shard that owns its name, and reports it to the others.
 
-use crate::session::Session;
+use crate::session::local::ShardSession;
 use crate::sharding::partition::Boxed;
 use courant_engine::Topology::{Bind, DeclareExchange, DeclareNamespace, DeleteExchange, Unbind};
 use courant_engine::Topology::{ChangeQueue, DeclareQueue, DeclareQueueWith};
@@ -8,7 +8,7 @@ use courant_engine::bugs::Bug;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::{BindTo, ExchangeExtras, Refusal, Topology};
 
-impl Session {
+impl ShardSession {
     /// Makes a change whose name belongs to this shard, in a cluster with several.
     pub(crate) fn change_among_shards<'a>(
         &'a mut self,
@@ -44,7 +44,8 @@ impl Session {
         if Bug::CancelBeforeReport.is_on() {
             return;
         }
-        let serves_others = self.shard.is_replicated() || self.is_sharded() && !self.is_at_home();
+        let serves_others = self.shard.is_replicated()
+            || self.shard.partition.get().is_some_and(|it| !it.is_home());
         if serves_others && self.shard.routes.changes() != version {
             _ = self.report_removal(version).await;
         } else {
@@ -70,12 +71,12 @@ impl Session {
                     if is_restricted && exchange != ALL_TOPICS && !self.is_own(exchange) {
                         return Err(Refusal::CrossShard);
                     }
-                    self.provide(name).await?;
+                    self.provide_own(name).await?;
                 }
                 if exchange == ALL_TOPICS {
                     self.listen_to_topics().await?;
                 } else if self.is_own(exchange) {
-                    self.provide(exchange).await?;
+                    self.provide_own(exchange).await?;
                 } else {
                     return self.bind_to_copy((exchange, to, key)).await;
                 }

@@ -11,6 +11,7 @@
 
 use crate::session::Session;
 use crate::session::call::Call as _;
+use crate::session::local::ShardSession;
 use crate::sharding::topology::listeners::AddListener;
 use crate::sharding::topology::listeners::DescribeOriginal;
 use crate::sharding::topology::listeners::FindOriginalKind;
@@ -25,6 +26,20 @@ const ATTEMPTS_MAX: usize = 16;
 type Binding<'a> = (&'a str, BindTo<'a>, &'a [u8]);
 
 impl Session {
+    /// Returns the AMQP options of an exchange whose shard has no leader, if the routing table has
+    /// it. With `declared`, it must have these options, and the session must be permitted to
+    /// declare it.
+    #[doc(hidden)]
+    pub fn exchange_of_stopped_shard(
+        &self,
+        name: &str,
+        declared: Option<ExchangeOptions<'_>>,
+    ) -> Option<ExchangeExtras> {
+        self.local().exchange_of_stopped_shard(name, declared)
+    }
+}
+
+impl ShardSession {
     /// Creates a binding whose source belongs to another shard. The caller has checked the
     /// permissions.
     pub(crate) async fn bind_to_copy(&mut self, binding: Binding<'_>) -> Result<(), Refusal> {
@@ -59,10 +74,8 @@ impl Session {
     }
 
     /// Returns the AMQP options of an exchange whose shard has no leader, if the routing table has
-    /// it. With `declared`, it must have these options, and the session must be permitted to
-    /// declare it.
-    #[doc(hidden)]
-    pub fn exchange_of_stopped_shard(
+    /// it.
+    pub(crate) fn exchange_of_stopped_shard(
         &self,
         name: &str,
         declared: Option<ExchangeOptions<'_>>,

@@ -7,8 +7,8 @@
 //! The remote methods check no permission, because shards call them over their own links.
 
 use crate::delivery::link::{Reply, Request};
-use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use crate::shard::Shard;
 use crate::sharding::partition::Boxed;
 use courant_engine::exchange::ALL_TOPICS;
@@ -40,10 +40,10 @@ impl Call for DescribeOriginal<'_> {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { name } = self;
         session.shard.start_routing_table().await?;
-        session.provide(name).await?;
+        session.provide_own(name).await?;
         session.report_routes().await?;
         session.shard.lock().engine.original(session.id, name)
     }
@@ -67,7 +67,7 @@ impl Call for FindOriginalKind<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.shard.lock().engine.kind_unchecked(session.id, self.name)
     }
 }
@@ -92,7 +92,7 @@ impl Call for AddListener<'_> {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.record_listener(self.name, self.original, self.listener).await
     }
 }
@@ -115,7 +115,7 @@ impl Call for AddTopicListener {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.record_topic_listener(self.listener).await
     }
 }
@@ -139,7 +139,7 @@ impl Call for DropCopy<'_> {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { name, if_unused } = self;
         let is_deleted = session.delete_copy(name, None, if_unused).await?;
         session.report_routes().await.map(|()| is_deleted)
@@ -153,7 +153,7 @@ impl Shard {
     }
 }
 
-impl Session {
+impl ShardSession {
     /// Calls a method on another shard with all permissions. A link's session can do that too.
     fn ask_shard<R: Reply>(
         &self,

@@ -11,6 +11,7 @@ use crate::delivery::link::{Request, encode};
 use crate::error::Refused;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use crate::shard::Shard;
 use crate::sharding::partition::Partition;
 use crate::stats::audit::Audit;
@@ -33,6 +34,81 @@ const PAGE_MAX: usize = 100;
 type Step = Request<Result<(), Refusal>>;
 
 impl Session {
+    /// Returns the metadata of the session's namespace, which is a JSON object.
+    pub fn namespace_metadata(&self) -> Option<String> {
+        self.local().namespace_metadata()
+    }
+
+    /// Declares a namespace, and replaces its metadata with what `update` makes of the current one.
+    /// The second step fails with [`Refusal::ClusterConflict`] if a node lacks storage format 11.
+    pub async fn declare_namespace_with(
+        &mut self,
+        name: &str,
+        update: impl FnOnce(Option<&str>) -> Option<String>,
+    ) -> Result<(), Refused> {
+        self.change(Topology::DeclareNamespace(name))
+            .await
+            .map_err(|it| self.local().explained(it, name))?;
+        let now = self.router.call(ReadNamespace { name }).await?.unwrap_or_default();
+        let state = NamespaceState { metadata: update(now.metadata.as_deref()), is_deleted: false };
+        if state == now { Ok(()) } else { self.set_namespace(name, state).await }
+    }
+
+    /// Checks that the user may delete the session's namespace, including all policies.
+    pub fn permit_namespace_deletion(&self) -> Result<(), Refused> {
+        self.local().permit_namespace_deletion()
+    }
+
+    /// Marks the session's namespace as deleted, so that clients can neither enter it nor declare
+    /// anything in it. The caller deletes its contents. The namespace `/` only loses its metadata.
+    /// This fails with [`Refusal::ClusterConflict`] if a node lacks storage format 11.
+    pub async fn delete_namespace(&mut self) -> Result<(), Refused> {
+        let name = self.local().namespace_name().map_err(|it| Refused::about(it, ""))?;
+        let state = NamespaceState { metadata: None, is_deleted: name.as_str() != "/" };
+        self.set_namespace(name.as_str(), state).await
+    }
+
+    async fn set_namespace(&mut self, name: &str, state: NamespaceState) -> Result<(), Refused> {
+        self.local().written_format_or_warn(name).map_err(|cause| Refused {
+            refusal: Refusal::ClusterConflict,
+            sentence: format!("cannot change namespace {name:?}: {cause}"),
+        })?;
+        let mut done = self.router.call(SetNamespace { name, state }).await.flatten();
+        if let (Ok(()), Some(partition)) = (done, self.local().shard.partition.get()) {
+            let spread = partition.run_on(1, name, CopyPolicies.request());
+            done = spread.await.map_err(|(_, refusal)| refusal);
+        }
+        done.map_err(|refusal| self.local().explained(refusal, name))
+    }
+
+    /// Creates or replaces a policy, which then applies to present and future queues and exchanges.
+    /// This needs the configure permission for every name in the namespace.
+    ///
+    /// In a sharded cluster, this returns once every shard applies the policy. If a shard is
+    /// unavailable, it fails, but that shard still gets the policy later.
+    pub async fn set_policy(&mut self, rule: PolicyRule) -> Result<(), Refused> {
+        let name = rule.name.clone();
+        match self.check_alternate_policy(&rule).await {
+            Err(Refusal::CrossShard) => return Err(Refused::distant_policy(&name)),
+            checked => checked.map_err(|refusal| self.local().explained(refusal, &name))?,
+        }
+        self.router
+            .call(SetPolicy { rule })
+            .await
+            .map_err(|refusal| Refused::about(refusal, &name))??;
+        self.local().spread_policies(&name, "saved").await
+    }
+
+    /// Deletes a policy or an operator policy. Returns false if it does not exist.
+    pub async fn delete_policy(&mut self, name: &str, is_operator: bool) -> Result<bool, Refused> {
+        let deleted = self.router.call(DeletePolicy { name, is_operator }).await;
+        let existed = deleted.map_err(|refusal| Refused::about(refusal, name))??;
+        // An earlier attempt may have deleted it on shard 0 only.
+        self.local().spread_policies(name, "deleted").await.map(|()| existed)
+    }
+}
+
+impl ShardSession {
     /// Creates a namespace on all shards.
     pub(crate) async fn declare_namespace_everywhere(&mut self, name: &str) -> Result<(), Refusal> {
         let change = Topology::DeclareNamespace(name);
@@ -46,76 +122,16 @@ impl Session {
     }
 
     /// Returns the metadata of the session's namespace, which is a JSON object.
-    pub fn namespace_metadata(&self) -> Option<String> {
+    pub(crate) fn namespace_metadata(&self) -> Option<String> {
         let name = self.namespace_name().ok()?;
         self.shard.lock().engine.namespace_state(name.as_str())?.metadata.clone()
     }
 
-    /// Declares a namespace, and replaces its metadata with what `update` makes of the current one.
-    /// The second step fails with [`Refusal::ClusterConflict`] if a node lacks storage format 11.
-    pub async fn declare_namespace_with(
-        &mut self,
-        name: &str,
-        update: impl FnOnce(Option<&str>) -> Option<String>,
-    ) -> Result<(), Refused> {
-        self.change(Topology::DeclareNamespace(name))
-            .await
-            .map_err(|it| self.explained(it, name))?;
-        let now = self.call(ReadNamespace { name }).await?.unwrap_or_default();
-        let state = NamespaceState { metadata: update(now.metadata.as_deref()), is_deleted: false };
-        if state == now { Ok(()) } else { self.set_namespace(name, state).await }
-    }
-
     /// Checks that the user may delete the session's namespace, including all policies.
-    pub fn permit_namespace_deletion(&self) -> Result<(), Refused> {
+    pub(crate) fn permit_namespace_deletion(&self) -> Result<(), Refused> {
         let name = self.namespace_name().map_err(|it| Refused::about(it, ""))?;
         let permitted = self.shard.lock().engine.permit_namespace_deletion(self.id, name.as_str());
         permitted.map_err(|it| self.explained(it, name.as_str()))
-    }
-
-    /// Marks the session's namespace as deleted, so that clients can neither enter it nor declare
-    /// anything in it. The caller deletes its contents. The namespace `/` only loses its metadata.
-    /// This fails with [`Refusal::ClusterConflict`] if a node lacks storage format 11.
-    pub async fn delete_namespace(&mut self) -> Result<(), Refused> {
-        let name = self.namespace_name().map_err(|it| Refused::about(it, ""))?;
-        let state = NamespaceState { metadata: None, is_deleted: name.as_str() != "/" };
-        self.set_namespace(name.as_str(), state).await
-    }
-
-    async fn set_namespace(&mut self, name: &str, state: NamespaceState) -> Result<(), Refused> {
-        self.written_format_or_warn(name).map_err(|cause| Refused {
-            refusal: Refusal::ClusterConflict,
-            sentence: format!("cannot change namespace {name:?}: {cause}"),
-        })?;
-        let mut done = self.call(SetNamespace { name, state }).await.flatten();
-        if let (Ok(()), Some(partition)) = (done, self.shard.partition.get()) {
-            let spread = partition.run_on(1, name, CopyPolicies.request());
-            done = spread.await.map_err(|(_, refusal)| refusal);
-        }
-        done.map_err(|refusal| self.explained(refusal, name))
-    }
-
-    /// Creates or replaces a policy, which then applies to present and future queues and exchanges.
-    /// This needs the configure permission for every name in the namespace.
-    ///
-    /// In a sharded cluster, this returns once every shard applies the policy. If a shard is
-    /// unavailable, it fails, but that shard still gets the policy later.
-    pub async fn set_policy(&mut self, rule: PolicyRule) -> Result<(), Refused> {
-        let name = rule.name.clone();
-        match self.check_alternate_policy(&rule).await {
-            Err(Refusal::CrossShard) => return Err(Refused::distant_policy(&name)),
-            checked => checked.map_err(|refusal| self.explained(refusal, &name))?,
-        }
-        self.call(SetPolicy { rule }).await.map_err(|refusal| Refused::about(refusal, &name))??;
-        self.spread_policies(&name, "saved").await
-    }
-
-    /// Deletes a policy or an operator policy. Returns false if it does not exist.
-    pub async fn delete_policy(&mut self, name: &str, is_operator: bool) -> Result<bool, Refused> {
-        let deleted = self.call(DeletePolicy { name, is_operator }).await;
-        let existed = deleted.map_err(|refusal| Refused::about(refusal, name))??;
-        // An earlier attempt may have deleted it on shard 0 only.
-        self.spread_policies(name, "deleted").await.map(|()| existed)
     }
 
     /// Waits until all shards have the policies of shard 0, after the policy `name` has changed.
@@ -291,7 +307,7 @@ impl Call for DeclareNamespace<'_> {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.change_one(Topology::DeclareNamespace(self.name)).await
     }
 }
@@ -314,7 +330,7 @@ impl Call for SetNamespace<'_> {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { name, state } = self;
         let id = session.id;
         let written = session.write_records(|engine, _| {
@@ -342,7 +358,7 @@ impl Call for ReadNamespace<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.shard.lock().engine.namespace_state(self.name).cloned()
     }
 }
@@ -364,7 +380,7 @@ impl Call for SetPolicy {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.set_local_policy(self.rule).await
     }
 }
@@ -387,7 +403,7 @@ impl Call for DeletePolicy<'_> {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { name, is_operator } = self;
         let id = session.id;
         let written =
@@ -411,7 +427,7 @@ impl Call for CopyPolicies {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.copy_policies().await
     }
 }
@@ -434,7 +450,7 @@ impl Call for ListPolicies<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { after } = self;
         let mut rules = session.shard.lock().engine.list_policies(session.id)?;
         rules.retain(|rule| Some((rule.is_operator, rule.name.as_str())) > after);
@@ -461,7 +477,7 @@ impl Call for ListPolicyDigests<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { after } = self;
         let page = session.shard.lock().engine.policies_by_namespace(after, PAGE_MAX);
         let digests = page.into_iter().map(|(name, rules)| {

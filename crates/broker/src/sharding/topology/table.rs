@@ -8,8 +8,8 @@ use crate::access::stored::{PAGE_BYTES_MAX, Update};
 use crate::delivery::link::stream::PATIENCE;
 use crate::delivery::link::{Hello, Link};
 use crate::platform::tasks;
-use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
 use crate::sharding::partition::Partition;
@@ -259,7 +259,7 @@ impl Call for FetchRoutes<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { known, key } = self;
         let (shard, mut last) = (&session.shard, None);
         await_leadership(shard).await;
@@ -294,7 +294,7 @@ impl Call for StoreRoutes {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { entries } = self;
         let shard = Arc::clone(&session.shard);
         let version = || shard.lock().engine.stored_routes().version();

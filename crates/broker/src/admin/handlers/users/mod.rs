@@ -23,7 +23,7 @@ use std::sync::Arc;
 const COUNT_DEFAULT: usize = 100;
 
 pub(super) async fn run(session: &mut Session, request: &Request) -> Result<Answer, Refused> {
-    let users = Arc::clone(session.shard.authenticator());
+    let users = Arc::clone(session.local().shard.authenticator());
     let read = || {
         let allowed = session.view().and_then(|view| view.allow_everywhere());
         allowed.map(|()| users.directory()).map_err(|refusal| Refused::about(refusal, "users"))
@@ -46,7 +46,7 @@ pub(super) async fn run(session: &mut Session, request: &Request) -> Result<Answ
         }
         _ => {
             let answer = change(session, request.clone()).await?;
-            session.shard.await_user_copies().await;
+            session.local().shard.await_user_copies().await;
             answer
         }
     })
@@ -54,7 +54,7 @@ pub(super) async fn run(session: &mut Session, request: &Request) -> Result<Answ
 
 async fn change(session: &mut Session, mut request: Request) -> Result<Answer, Refused> {
     permit(session, "change users or roles")?;
-    let shard = Arc::clone(&session.shard);
+    let shard = Arc::clone(&session.local().shard);
     if let Request::SetUser(new) = &mut request
         && let Some(Secret(password)) = new.password.take_if(|it| !it.0.is_empty())
     {
@@ -67,7 +67,7 @@ async fn change(session: &mut Session, mut request: Request) -> Result<Answer, R
     }
     let _turn = shard.users.writing.lock().await;
     // A canceled request may have left a record that is not applied yet.
-    session.write_records(|_, _| Ok(Vec::new())).await?;
+    session.local_mut().write_records(|_, _| Ok(Vec::new())).await?;
     shard.load_users();
     // The user may have lost the permission while waiting.
     permit(session, "change users or roles")?;
@@ -80,14 +80,14 @@ async fn change(session: &mut Session, mut request: Request) -> Result<Answer, R
                 .map_err(|it| Refused::new(Refusal::ClusterConflict, failed(it)))?;
         }
         extended::check_users(&shard, &entries)?;
-        let mut audit = Audit::new(&session.reporter.party);
+        let mut audit = Audit::new(&session.local().reporter.party);
         audit.add(
             entries
                 .iter()
                 .flat_map(|entry| audited(&shard.authenticator().directory(), &request, entry)),
         );
         let record = Record::Defined(Arc::new(Definition::Accounts(version + 1, entries)));
-        audit.end(session.write_records(|_, _| Ok([record.clone()])).await)?;
+        audit.end(session.local_mut().write_records(|_, _| Ok([record.clone()])).await)?;
         shard.load_users();
     }
     Ok(answer)
@@ -106,10 +106,11 @@ pub(super) fn session_of_owner(
     ) {
         return Err(Refused::bad_option("only a schedule or a push subscription has an owner"));
     }
-    let principal = session.shard.authenticator().directory().principal(owner);
+    let principal = session.local().shard.authenticator().directory().principal(owner);
     let principal = principal.ok_or_else(|| {
         let mut error = Refused::about(Refusal::NoSuchUser, owner);
         if session
+            .local()
             .shard
             .authenticator()
             .directory()
@@ -122,8 +123,8 @@ pub(super) fn session_of_owner(
         error
     })?;
     // The request's own entry names the owner as its user.
-    session.reporter.audit("delegate", format!("{USER}{owner}")).end(Ok(()))?;
-    Ok(session.detached_as(Some(principal.of_client(&session.outbox.client.id)))?)
+    session.local().reporter.audit("delegate", format!("{USER}{owner}")).end(Ok(()))?;
+    Ok(session.local().detached_as(Some(principal.of_client(&session.local().outbox.client.id)))?)
 }
 
 /// Returns the actions and the objects of a changed entry, for the audit log.
@@ -173,7 +174,7 @@ fn permit(session: &Session, action: &str) -> Result<(), Refused> {
     } else {
         format!("user {:?} lacks the built-in role admin. Ask an administrator", principal.name)
     };
-    session.reporter.denied(Operation::Configure, "users");
+    session.local().reporter.denied(Operation::Configure, "users");
     Err(Refused::new(Refusal::NotAllowed, format!("cannot {action}: {cause}")))
 }
 

@@ -6,8 +6,8 @@ use super::lists::{PartRequest, SentPart};
 use super::usage::LinkUsage;
 use crate::admin::list::Item;
 use crate::admin::overview::{Find, FoundQueue, History, SortBy};
-use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
+use crate::session::local::ShardSession;
 use courant_engine::{Refusal, SessionId};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
@@ -30,7 +30,7 @@ impl Call for ListPart {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { part } = self;
         let mut page = session.list_part(&part)?;
         page.entries.retain(|entry| !matches!(entry.item, Item::Message(_) | Item::Policy(_)));
@@ -56,7 +56,7 @@ impl Call for ReadQueueEntries {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.queue_entries(&self.names)
     }
 }
@@ -79,7 +79,7 @@ impl Call for ReadLinkUsage {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.link_usage(&self.connections)
     }
 }
@@ -100,7 +100,7 @@ impl Call for ReadStats {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.stats_part()
     }
 }
@@ -124,7 +124,7 @@ impl Call for ReadOverview {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { sort, count } = self;
         let own = Box::pin(session.own_overview(sort, count)).await;
         own.and_then(|(overview, top)| session.overview_part(overview, top))
@@ -152,7 +152,7 @@ impl Call for FindQueues<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { search, sort, descending, count } = self;
         session.view().map(|view| view.find(&Find { search, sort, descending, skip: 0, count }))
     }
@@ -174,7 +174,7 @@ impl Call for CountOutcomes {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         Ok(session.view()?.rows().map(|row| row.recent()).fold([0; 3], |sums, it| {
             let counts = [it.acked, it.failed, it.redelivered];
             std::array::from_fn(|at| sums[at] + counts[at] * 60_000 / it.ms.max(1))
@@ -198,7 +198,7 @@ impl Call for ReadHistory {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.history()
     }
 }
@@ -221,7 +221,7 @@ impl Call for ReadQueueHistory<'_> {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.history_of(self.queue)
     }
 }
@@ -244,7 +244,7 @@ impl Call for CountConnections {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.connections_of(&self.users)
     }
 }
@@ -265,7 +265,7 @@ impl Call for ReadTotals {
         Repeat::ReadOnly
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.stored_totals()
     }
 }
@@ -288,7 +288,7 @@ impl Call for CloseConnection<'_> {
         Repeat::RunAgain
     }
 
-    async fn run(self, session: &mut Session) -> Self::Reply {
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.close_connection(self.id)
     }
 }

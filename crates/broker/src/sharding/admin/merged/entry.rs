@@ -8,6 +8,7 @@ use crate::error::Refused;
 use crate::jobs::sample::Rates;
 use crate::session::Session;
 use crate::session::call::Call as _;
+use crate::session::local::ShardSession;
 use crate::sharding::admin::merged::calls::ReadQueueEntries;
 use courant_engine::collections::OrderBy as _;
 use courant_engine::exchange::Target;
@@ -118,7 +119,7 @@ impl Session {
             return Box::pin(self.describe_on_owner(item)).await;
         }
         let view = self.view().map_err(|refusal| Refused::about(refusal, ""))?;
-        Ok(self.entry(item, &view))
+        Ok(self.local().entry(item, &view))
     }
 
     async fn describe_on_owner(&mut self, item: Item) -> Result<Entry, Refused> {
@@ -126,6 +127,7 @@ impl Session {
         match &item {
             Item::Queue(name, _) => {
                 let found = self
+                    .router
                     .call_on(self.owner(name), ReadQueueEntries { names: vec![name.clone()] })
                     .await;
                 let found = found.flatten().and_then(|mut it| it.pop().ok_or(Refusal::NoSuchQueue));
@@ -144,13 +146,13 @@ impl Session {
     /// Returns the queues with these names, in the same order. Omits those that do not exist or
     /// that the session may not inspect.
     pub async fn merged_queues(&self, names: Vec<String>) -> Result<Merged<Vec<Entry>>, Refusal> {
-        let own = self.queue_entries(&names)?;
+        let own = self.local().queue_entries(&names)?;
         if !self.is_sharded() {
             return Ok(Merged::whole(own));
         }
         let order: HashMap<_, _> = names.iter().cloned().zip(0_usize..).collect();
         let shards = names.iter().map(|name| self.owner(name)).collect::<ShardSet>();
-        let others = self.gather_from(shards, ReadQueueEntries { names }.request()).await;
+        let others = self.router.gather_from(shards, ReadQueueEntries { names }.request()).await;
         Ok(Merged::of_checked(None, others).map(|parts| {
             let others = parts.into_iter().flat_map(|(_, sent)| sent);
             let mut all: Vec<_> = own.into_iter().chain(others).collect();
@@ -161,7 +163,9 @@ impl Session {
             all
         }))
     }
+}
 
+impl ShardSession {
     /// Returns the queues of this shard that have one of these names.
     pub(super) fn queue_entries(&self, names: &[String]) -> Result<Vec<Entry>, Refusal> {
         let view = self.view()?;

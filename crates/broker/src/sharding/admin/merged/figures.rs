@@ -8,6 +8,7 @@ use crate::delivery::link::Request;
 use crate::error::Refused;
 use crate::session::Session;
 use crate::session::call::Call as _;
+use crate::session::local::ShardSession;
 use crate::sharding::admin::merged::calls::CountConnections;
 use crate::sharding::admin::merged::calls::FindQueues;
 use crate::sharding::admin::merged::calls::ReadHistory;
@@ -69,19 +70,19 @@ impl Session {
         own: T,
         request: Request<Result<T, Refusal>>,
     ) -> Merged<Vec<(u16, T)>> {
-        Merged::of_checked(Some((self.here(), own)), self.gather(request).await)
+        Merged::of_checked(Some((self.here(), own)), self.router.gather(request).await)
     }
 
     /// Returns the sums of the counters. An alarm has its earliest start, and the free disk space
     /// is the lowest of any shard. Requires the inspect permission for the whole namespace.
     pub async fn merged_stats(&self) -> Result<Merged<StatsSnapshot>, Refused> {
         let stats = self.stats_of_shards().await;
-        stats.map_err(|refusal| self.with_details(Refused::about(refusal, "STATS")))
+        stats.map_err(|refusal| self.local().with_details(Refused::about(refusal, "STATS")))
     }
 
     fn stats_of_shards(&self) -> Boxed<'_, Result<Merged<StatsSnapshot>, Refusal>> {
         Box::pin(async move {
-            Ok(self.merge(self.stats_part()?, ReadStats.request()).await.map(|parts| {
+            Ok(self.merge(self.local().stats_part()?, ReadStats.request()).await.map(|parts| {
                 let (mut sums, mut processes) = (StatsSnapshot::default(), HashSet::new());
                 for (_, (mut stats, process)) in parts {
                     if !processes.insert(process) {
@@ -94,10 +95,6 @@ impl Session {
         })
     }
 
-    pub(super) fn stats_part(&self) -> Result<StatsPart, Refusal> {
-        Ok((Box::new(self.stats()?), process_id()))
-    }
-
     /// Returns an overview and up to `count` queues, highest first by the sort key.
     ///
     /// The memory and the free disk space are those of the shard that is closest to its limit.
@@ -107,11 +104,11 @@ impl Session {
         count: usize,
     ) -> Result<Merged<(Overview, Vec<FoundQueue>)>, Refused> {
         let about = |refusal| Refused::about(refusal, "overview");
-        let (overview, top) = self.own_overview(sort, count).await.map_err(about)?;
+        let (overview, top) = self.local_mut().own_overview(sort, count).await.map_err(about)?;
         if !self.is_sharded() {
             return Ok(Merged::whole((overview, top)));
         }
-        let own = self.overview_part(overview, top).map_err(about)?;
+        let own = self.local().overview_part(overview, top).map_err(about)?;
         let mut merged =
             self.merge(own, ReadOverview { sort, count }.request()).await.map(|parts| {
                 let (overview, mut top) = sum_overviews(parts);
@@ -123,33 +120,6 @@ impl Session {
             merged.value.0.problems.push(INCOMPLETE);
         }
         Ok(merged)
-    }
-
-    pub(super) async fn own_overview(
-        &mut self,
-        sort: SortBy,
-        count: usize,
-    ) -> Result<(Overview, Vec<FoundQueue>), Refusal> {
-        let overview = self.overview().await?;
-        if count == 0 {
-            return Ok((overview, Vec::new()));
-        }
-        let descending = sort != SortBy::Name;
-        Ok((
-            overview,
-            self.current_view()?.find(&Find { sort, descending, count, ..Find::default() }).0,
-        ))
-    }
-
-    pub(super) fn overview_part(
-        &self,
-        mut sums: Overview,
-        top: Vec<FoundQueue>,
-    ) -> Result<OverviewPart, Refusal> {
-        let view = self.view()?;
-        let problems = sums.problems.drain(..).map(str::to_owned).collect();
-        let stuck = sums.stuck.drain(..).map(|stuck| (view.urgency(&stuck.queue), stuck)).collect();
-        Ok(OverviewPart { sums, problems, stuck, top })
     }
 
     /// Like [`View::find`](crate::View::find), for the queues of all shards.
@@ -179,7 +149,7 @@ impl Session {
     /// of its leader.
     pub async fn merged_history(&self) -> Result<Merged<History>, Refusal> {
         let mut sums = self.history()?;
-        Ok(Merged::of_checked(None, self.gather(ReadHistory.request()).await).map(|parts| {
+        Ok(Merged::of_checked(None, self.router.gather(ReadHistory.request()).await).map(|parts| {
             // The latest points of all shards are less than one step apart.
             for (_, history) in parts {
                 sums.end_ms = sums.end_ms.max(history.end_ms);
@@ -195,7 +165,7 @@ impl Session {
 
     /// Like [`Self::history_of`], for a queue on any shard.
     pub async fn queue_history(&mut self, queue: &str) -> Result<History, Refusal> {
-        self.call(ReadQueueHistory { queue }).await?
+        self.router.call(ReadQueueHistory { queue }).await?
     }
 
     /// Returns the number of connections of each of these users, in all namespaces. Requires the
@@ -204,31 +174,63 @@ impl Session {
         &self,
         users: Vec<String>,
     ) -> Result<Merged<Vec<usize>>, Refusal> {
-        let mut sums = self.connections_of(&users)?;
-        Ok(Merged::of_checked(None, self.gather(CountConnections { users }.request()).await).map(
-            |parts| {
+        let mut sums = self.local().connections_of(&users)?;
+        Ok(Merged::of_checked(None, self.router.gather(CountConnections { users }.request()).await)
+            .map(|parts| {
                 for (_, counts) in parts {
                     sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
                 }
                 sums
-            },
+            }))
+    }
+
+    /// Returns the totals of all queues. Requires the inspect permission for everything.
+    pub async fn merged_totals(&self) -> Result<Merged<StoredTotals>, Refusal> {
+        Ok(self.merge(self.local().stored_totals()?, ReadTotals.request()).await.map(|parts| {
+            StoredTotals {
+                messages: parts.iter().map(|(_, it)| it.messages).sum(),
+                bytes: parts.iter().map(|(_, it)| it.bytes).sum(),
+            }
+        }))
+    }
+}
+
+impl ShardSession {
+    pub(super) fn stats_part(&self) -> Result<StatsPart, Refusal> {
+        Ok((Box::new(self.stats()?), process_id()))
+    }
+
+    pub(super) async fn own_overview(
+        &mut self,
+        sort: SortBy,
+        count: usize,
+    ) -> Result<(Overview, Vec<FoundQueue>), Refusal> {
+        let overview = self.overview().await?;
+        if count == 0 {
+            return Ok((overview, Vec::new()));
+        }
+        let descending = sort != SortBy::Name;
+        Ok((
+            overview,
+            self.current_view()?.find(&Find { sort, descending, count, ..Find::default() }).0,
         ))
+    }
+
+    pub(super) fn overview_part(
+        &self,
+        mut sums: Overview,
+        top: Vec<FoundQueue>,
+    ) -> Result<OverviewPart, Refusal> {
+        let view = self.view()?;
+        let problems = sums.problems.drain(..).map(str::to_owned).collect();
+        let stuck = sums.stuck.drain(..).map(|stuck| (view.urgency(&stuck.queue), stuck)).collect();
+        Ok(OverviewPart { sums, problems, stuck, top })
     }
 
     pub(super) fn connections_of(&self, users: &[String]) -> Result<Vec<usize>, Refusal> {
         self.view()?.allow_everywhere()?;
         let state = self.shard.lock();
         Ok(users.iter().map(|user| state.engine.connections_of(user)).collect())
-    }
-
-    /// Returns the totals of all queues. Requires the inspect permission for everything.
-    pub async fn merged_totals(&self) -> Result<Merged<StoredTotals>, Refusal> {
-        Ok(self.merge(self.stored_totals()?, ReadTotals.request()).await.map(|parts| {
-            StoredTotals {
-                messages: parts.iter().map(|(_, it)| it.messages).sum(),
-                bytes: parts.iter().map(|(_, it)| it.bytes).sum(),
-            }
-        }))
     }
 
     pub(super) fn stored_totals(&self) -> Result<StoredTotals, Refusal> {

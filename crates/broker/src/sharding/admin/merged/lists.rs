@@ -11,6 +11,7 @@ use crate::admin::request::Resource;
 use crate::error::Refused;
 use crate::session::Session;
 use crate::session::call::Call as _;
+use crate::session::local::ShardSession;
 use crate::sharding::admin::merged::calls::ListPart;
 use crate::sharding::partition::Boxed;
 use courant_engine::partition::ShardSet;
@@ -47,7 +48,7 @@ impl Session {
         wanted: &ListRequest<'_>,
     ) -> Result<Merged<EntryPage>, Refused> {
         let page = self.list_entries(wanted, true).await;
-        page.map_err(|refused| self.with_details(refused))
+        page.map_err(|refused| self.local().with_details(refused))
     }
 
     /// Returns one page of a list, or fails if a shard does not respond.
@@ -68,12 +69,15 @@ impl Session {
                 return Ok(Merged::whole(self.list_messages(wanted).await?.into()));
             }
             wanted.check()?;
-            let page = if self.is_sharded() && !self.is_link() {
+            let page = if self.router.has_links() {
                 Box::pin(self.list_shards(wanted, with_details)).await
             } else if with_details {
-                self.list(wanted).and_then(|page| self.entries(page)).map(Merged::whole)
+                self.local()
+                    .list(wanted)
+                    .and_then(|page| self.local().entries(page))
+                    .map(Merged::whole)
             } else {
-                self.list(wanted).map(|page| Merged::whole(page.into()))
+                self.local().list(wanted).map(|page| Merged::whole(page.into()))
             };
             page.map_err(|refusal| wanted.error(refusal))
         })
@@ -227,14 +231,15 @@ impl Session {
         if let Some(queue) = &part.of_queue {
             // As in any request about one name, the session's own link reports a denial.
             let owner = self.owner(queue);
-            let sent = self.call_on(owner, ListPart { part: part.clone() }).await??;
+            let sent = self.router.call_on(owner, ListPart { part: part.clone() }).await??;
             return Ok(Merged::whole(vec![(owner, received(sent))]));
         }
-        let own = match shards.has(self.here()).then(|| self.list_part(part)) {
+        let own = match shards.has(self.here()).then(|| self.local().list_part(part)) {
             Some(Err(refusal)) if refusal != Refusal::NoSuchExchange => return Err(refusal),
             own => own.map(|page| (self.here(), page)),
         };
-        let others = self.gather_from(shards, ListPart { part: part.clone() }.request()).await;
+        let others =
+            self.router.gather_from(shards, ListPart { part: part.clone() }.request()).await;
         let others = others.into_iter().map(|(shard, it)| (shard, it.map(|it| it.map(received))));
         let mut pages = Merged::whole(Vec::new());
         let owner = part.of_exchange.as_ref().map(|it| self.owner(it));
@@ -250,7 +255,9 @@ impl Session {
         }
         Ok(pages)
     }
+}
 
+impl ShardSession {
     /// Returns this shard's part of a page.
     pub(super) fn list_part(&self, part: &PartRequest) -> Result<EntryPage, Refusal> {
         let of_queue = part.of_queue.as_deref().map(Resource::Queue);

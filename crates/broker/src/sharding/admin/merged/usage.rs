@@ -6,6 +6,7 @@ use crate::admin::connections::{ChannelReport, Listening, SessionReport};
 use crate::admin::list::Item;
 use crate::session::Session;
 use crate::session::call::Call as _;
+use crate::session::local::ShardSession;
 use crate::sharding::admin::merged::calls::ReadLinkUsage;
 use courant_engine::SessionId;
 use courant_engine::partition::ShardSet;
@@ -52,6 +53,33 @@ impl LinkUsage {
 }
 
 impl Session {
+    /// Adds the figures of their links to a page of connections.
+    pub(super) async fn add_link_usage(&self, page: &mut Merged<EntryPage>) {
+        let reports = page.value.entries.iter_mut().filter_map(|entry| match &mut entry.item {
+            Item::Session(report) => {
+                Some((report.listed.id, (report, &mut entry.details.channels)))
+            }
+            _ => None,
+        });
+        let mut reports: HashMap<_, _> = reports.collect();
+        if reports.is_empty() {
+            return;
+        }
+        let connections: HashSet<_> = reports.keys().copied().collect();
+        let own = (self.here(), self.local().link_usage(&connections));
+        let shards = ShardSet(self.shards().0 & !page.missing.0);
+        let others = self.router.gather_from(shards, ReadLinkUsage { connections }.request()).await;
+        let parts = Merged::of(Some(own), others);
+        for usage in parts.value.iter().flat_map(|(_, links)| links) {
+            if let Some((report, channels)) = reports.get_mut(&usage.connection) {
+                usage.add_to(report, channels);
+            }
+        }
+        page.absorb(parts);
+    }
+}
+
+impl ShardSession {
     /// Replaces the IDs of this shard's sessions and purges by those that lists show.
     pub(super) fn make_ids_unique(&self, entries: &mut [Entry]) {
         if !self.is_sharded() {
@@ -76,31 +104,6 @@ impl Session {
                 _ => {}
             }
         }
-    }
-
-    /// Adds the figures of their links to a page of connections.
-    pub(super) async fn add_link_usage(&self, page: &mut Merged<EntryPage>) {
-        let reports = page.value.entries.iter_mut().filter_map(|entry| match &mut entry.item {
-            Item::Session(report) => {
-                Some((report.listed.id, (report, &mut entry.details.channels)))
-            }
-            _ => None,
-        });
-        let mut reports: HashMap<_, _> = reports.collect();
-        if reports.is_empty() {
-            return;
-        }
-        let connections: HashSet<_> = reports.keys().copied().collect();
-        let own = (self.here(), self.link_usage(&connections));
-        let shards = ShardSet(self.shards().0 & !page.missing.0);
-        let others = self.gather_from(shards, ReadLinkUsage { connections }.request()).await;
-        let parts = Merged::of(Some(own), others);
-        for usage in parts.value.iter().flat_map(|(_, links)| links) {
-            if let Some((report, channels)) = reports.get_mut(&usage.connection) {
-                usage.add_to(report, channels);
-            }
-        }
-        page.absorb(parts);
     }
 
     /// Describes the links that these connections have to this shard.
