@@ -50,6 +50,7 @@ pub use admin::convert;
 pub use admin::explain::Finding;
 #[doc(hidden)]
 pub use admin::handlers::lists::{list_fields, object_fields};
+pub use admin::merged::{Details, Entry, EntryPage, Merged, QueueActivity, StoredTotals};
 pub use admin::metrics::{Metrics, QueueMetrics};
 #[doc(hidden)]
 pub use admin::overview::NOTICES;
@@ -58,6 +59,7 @@ pub use admin::overview::{
 };
 pub use admin::redrive::{Chosen, DeadGroup, Died, RedriveRequest};
 pub use admin::route_preview::Trace;
+pub use admin::routed::Routed;
 pub use admin::{
     AdminAnswer, AdminRequest, BindingRule, Collection, Item, ListRequest, Page, Resource,
 };
@@ -131,8 +133,6 @@ pub use session::local::publish::{Backpressure, DestinationId, Outgoing, Publish
 pub use session::local::publish_mode as mode;
 pub use session::local::subscribe::Subscribed;
 pub use session::local::transaction::{Targets, TransactionError};
-pub use sharding::admin::lookups::Routed;
-pub use sharding::admin::merged::{Details, Entry, EntryPage, Merged, QueueActivity, StoredTotals};
 pub use stats::alarm::Alarm;
 pub use stats::components::{Component, Components, Note, Reading};
 pub use stats::histogram::Histogram;

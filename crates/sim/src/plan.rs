@@ -120,8 +120,8 @@ impl Draw {
         shard
     }
 
-    /// Draws any shard but `avoided`, and aims a large share of the faults at the result. There must
-    /// be at least two shards.
+    /// Draws any shard but `avoided`, and aims a large share of the faults at the result. There
+    /// must be at least two shards.
     pub(crate) fn shard_except(&mut self, avoided: u16) -> u16 {
         const WEIGHT: usize = 8;
         let shard = self.pick(&(0..self.shards).filter(|it| *it != avoided).collect::<Vec<_>>());

@@ -3,7 +3,7 @@
 use super::failures::{FailedLogin, FailureKind};
 use super::table::Role;
 use crate::clock::wall_ms;
-use crate::sharding::partition::Boxed;
+use crate::delivery::partition::Boxed;
 use courant_engine::{Grant, Refusal};
 use courant_wire::admin as model;
 use std::any::Any;

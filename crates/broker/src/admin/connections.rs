@@ -11,9 +11,9 @@ use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Tag;
 use crate::jobs::report::Word;
 use crate::session::Session;
+use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use crate::shard::state::State;
-use crate::sharding::admin::merged::calls::CloseConnection;
 use courant_engine::collections::OrderBy as _;
 use courant_engine::collections::slab;
 use courant_engine::exchange::{Key, Target};
@@ -361,5 +361,28 @@ impl ShardSession {
             }
         }
         Ok((found, last.filter(|_| is_cut)))
+    }
+}
+
+/// Closes a connection whose home is a shard.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CloseConnection<'a> {
+    id: &'a str,
+}
+
+impl Call for CloseConnection<'_> {
+    const NAME: &'static str = "close_connection_at";
+    type Reply = Result<bool, Refusal>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Each
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::RunAgain
+    }
+
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
+        session.close_connection(self.id)
     }
 }

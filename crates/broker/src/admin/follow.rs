@@ -4,6 +4,7 @@
 //! finds the message and adds it to the history again.
 
 use crate::admin::convert::{input, object};
+use crate::admin::merged::Merged;
 use crate::admin::moving::MoveMessages;
 use crate::clock::{EngineTime, Stopwatch};
 use crate::delivery::link::Repeats;
@@ -13,7 +14,6 @@ use crate::message::destination::Destination;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
-use crate::sharding::admin::merged::Merged;
 use crate::stats::alarm::AlarmSet;
 use courant_engine::collections::OrderBy as _;
 use courant_engine::internal::DELAYED;

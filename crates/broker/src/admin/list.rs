@@ -116,7 +116,7 @@ pub enum Item {
     /// A subscription.
     Subscription(SubscriptionReport),
     /// A session.
-    Session(#[serde(with = "crate::sharding::admin::merged::sent")] SessionReport),
+    Session(#[serde(with = "crate::admin::merged::sent")] SessionReport),
     /// A background operation.
     Worker(WorkerReport),
     /// A message. It cannot be serialized.

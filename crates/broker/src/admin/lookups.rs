@@ -1,9 +1,9 @@
 //! The lookups that concern one name, and therefore one shard.
 
+use crate::admin::routed::Routed;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
-use crate::sharding::admin::lookups::Routed;
 use courant_engine::{
     AppliedPolicies, ExchangeExtras, ListedQueue, Operation, PolicyRule, QueueCounts,
     QueuePolicies, Refusal,

@@ -24,15 +24,18 @@ pub(crate) mod handlers;
 mod json_escapes;
 pub(crate) mod list;
 pub(crate) mod lookups;
+pub(crate) mod merged;
 pub(crate) mod metrics;
 pub(crate) mod moving;
 pub(crate) mod overview;
 pub(crate) mod purge;
 pub(crate) mod push;
+pub(crate) mod push_shards;
 pub(crate) mod redrive;
 pub(crate) mod request;
 pub(crate) mod rewind;
 pub(crate) mod route_preview;
+pub(crate) mod routed;
 
 pub use list::{Collection, Item, ListRequest, Page};
 pub use request::{AdminAnswer, AdminRequest, BindingRule, Resource};

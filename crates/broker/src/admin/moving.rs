@@ -3,7 +3,11 @@
 //! A message for other shards stays in its queue until they have all committed it. If one of them
 //! fails, the message remains there. The shards that have it recognize it if it is moved again.
 
+use crate::delivery::partition::Partition;
 use crate::jobs::forward::{Forwarding, Moved};
+use crate::jobs::parcel::{
+    BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, CALL_TIME_MAX, Forwarded, Progress, is_unroutable,
+};
 use crate::message::dead_letter::Letter;
 use crate::message::destination::{Destination, Target, name_of};
 use crate::message::envelope::Envelope;
@@ -12,11 +16,6 @@ use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use crate::shard::Shard;
-use crate::sharding::messages::forwarded::AcceptForwarded;
-use crate::sharding::messages::parcel::{
-    BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, CALL_TIME_MAX, Forwarded, Progress, is_unroutable,
-};
-use crate::sharding::partition::Partition;
 use crate::stats::Stats;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Header, Leaving, MessageId, Properties, Publish, Refusal, SessionId};
@@ -199,7 +198,7 @@ async fn send_prepared(partition: &Partition, namespace: &str, prepared: &mut [P
                 }
             }
             if !batch.is_empty() {
-                let call = partition.call(shard, namespace, AcceptForwarded::request_for(&batch));
+                let call = partition.call(shard, namespace, Forwarded::request(&batch));
                 let reply = tokio::time::timeout(CALL_TIME_MAX, call);
                 calls.push(async move { (shard, places, reply.await) });
             }

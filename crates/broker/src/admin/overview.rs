@@ -212,8 +212,12 @@ impl Shard {
         }
         problems.extend(self.components.all().iter().find_map(|it| it.problem()));
         let on = self.alarms.on();
-        problems.extend(on.has(Alarm::Memory).then_some(MEMORY_LOW));
-        problems.extend(on.has(Alarm::Disk).then_some(DISK_LOW));
+        for alarm in Alarm::ALL.into_iter().filter(|alarm| on.has(*alarm)) {
+            problems.push(match alarm {
+                Alarm::Memory => MEMORY_LOW,
+                Alarm::Disk => DISK_LOW,
+            });
+        }
         let state = self.lock();
         if state.is_closing || state.engine.is_draining() {
             problems.push(SHUTTING_DOWN);

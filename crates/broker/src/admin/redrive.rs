@@ -6,8 +6,10 @@
 
 use crate::admin::browse::Part;
 use crate::admin::request::AdminAnswer;
+use crate::delivery::partition::Boxed;
 use crate::error::Refused;
 use crate::jobs::Jobs;
+use crate::jobs::parcel::Address;
 use crate::jobs::redrive::Deaths;
 use crate::message::dead_letter::LastDeath;
 use crate::message::destination::Destination;
@@ -16,8 +18,6 @@ use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use crate::shard::Shard;
-use crate::sharding::messages::parcel::Address;
-use crate::sharding::partition::Boxed;
 use crate::stats::audit::Audit;
 use courant_engine::collections::OrderBy as _;
 use courant_engine::{MessageId, MessageState, Properties, Refusal, RouteBy, Seen};

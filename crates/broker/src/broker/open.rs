@@ -3,6 +3,7 @@
 use super::{Broker, Inner, Opened};
 use crate::clock::{Clock, Keeper, Stopwatch};
 use crate::delivery::client_info::Client;
+use crate::delivery::partition::Partition;
 use crate::error::OpenError;
 use crate::jobs::Jobs;
 use crate::limits::SHARD;
@@ -16,7 +17,6 @@ use crate::schedule;
 use crate::shard::Shard;
 use crate::shard::local_log::LocalLog;
 use crate::shard::phase::Phase;
-use crate::sharding::partition::Partition;
 use crate::sharding::topology::{namespaces, table};
 use courant_engine::limits::SEQ_BLOCK;
 use courant_engine::partition::shard_of_seq;

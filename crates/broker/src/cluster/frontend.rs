@@ -2,8 +2,8 @@
 
 use super::status::ClusterStatus;
 use crate::broker::Broker;
+use crate::delivery::partition::{Boxed, Tunnel};
 use crate::error::Refused;
-use crate::sharding::partition::{Boxed, Tunnel};
 use courant_engine::partition::Layout;
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -4,9 +4,9 @@
 use crate::broker::Broker;
 use crate::delivery::link::stream::{Reports, Status, Stream, TransientQueues};
 use crate::delivery::outbox::Outbox;
+use crate::delivery::partition::Partition;
 use crate::error::{OpenError, Refused};
 use crate::options::Options;
-use crate::sharding::partition::Partition;
 use courant_engine::Refusal;
 use courant_engine::partition::SHARDS_MAX;
 use futures_util::future::join_all;

@@ -32,7 +32,7 @@ pub use {
     crate::clock::ClusterClock,
     crate::delivery::link::stream::TransientQueues,
     crate::delivery::outbox::carrier::Carrier,
-    crate::sharding::partition::{Boxed, Partition, Shards, SharedLayout, Tunnel},
+    crate::delivery::partition::{Boxed, Partition, Shards, SharedLayout, Tunnel},
     courant_engine::partition::{Layout, SHARDS_MAX, ShardSet, first_seq, shard_of, shard_of_seq},
     frontend::{Cluster, Frontend, Origin, Route},
     home::Home,

@@ -7,7 +7,7 @@
 use super::frontend::Frontend;
 use super::link::Homes;
 use crate::broker::Broker;
-use crate::sharding::partition::Boxed;
+use crate::delivery::partition::Boxed;
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::watch;

@@ -8,5 +8,6 @@ pub(crate) mod link;
 pub(crate) mod live_router;
 pub(crate) mod outbox;
 pub(crate) mod outlet;
+pub(crate) mod partition;
 pub(crate) mod pending;
 pub(crate) mod route_versions;

@@ -13,9 +13,11 @@
 
 pub(crate) mod alarm_watch;
 pub(crate) mod compaction;
+pub(crate) mod crossing;
 pub(crate) mod forward;
 pub(crate) mod history;
 pub(crate) mod mover;
+pub(crate) mod parcel;
 pub(crate) mod redrive;
 pub(crate) mod report;
 pub(crate) mod sample;

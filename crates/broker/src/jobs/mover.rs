@@ -5,7 +5,9 @@
 //! dead-letters it again. If the destination has no capacity, the message waits in its old queue.
 
 use crate::clock::Stopwatch;
+use crate::jobs::crossing::{Crossing, hash};
 use crate::jobs::forward::{Forwarding, Moved};
+use crate::jobs::parcel::may_pass;
 use crate::jobs::shutdown::Shutdown;
 use crate::jobs::waiting::{Group, PAUSE, Paused, Waiting};
 use crate::log::snapshot::fetch;
@@ -14,8 +16,6 @@ use crate::message::dead_letter::{Death, Letter};
 use crate::message::destination::{Target, name_of};
 use crate::message::envelope::{self, Envelope};
 use crate::shard::Shard;
-use crate::sharding::messages::crossing::{Crossing, hash};
-use crate::sharding::messages::parcel::may_pass;
 use crate::stats::Stats;
 use courant_engine::limits::TTL_MS_MAX;
 use courant_engine::{

@@ -82,6 +82,12 @@ pub struct Hop {
     pub last_exchange: Option<String>,
 }
 
+impl Hop {
+    fn is_caused_by_consumer(&self) -> bool {
+        [Cause::Rejected, Cause::MaxAttempts].iter().any(|cause| cause.as_str() == self.cause)
+    }
+}
+
 /// A decoded message that is about to be moved.
 pub(crate) struct Letter<'a> {
     pub(crate) envelope: Envelope<'a>,
@@ -206,8 +212,7 @@ impl Note {
     /// Returns the queues that the dead letter must not enter, to prevent a cycle. These are the
     /// queues that it has passed through since a consumer last handled it.
     pub(crate) fn barred(&self) -> Vec<&str> {
-        let by_consumer = [Cause::Rejected, Cause::MaxAttempts].map(Cause::as_str);
-        let since = self.hops.iter().take_while(|hop| !by_consumer.contains(&hop.cause.as_str()));
+        let since = self.hops.iter().take_while(|hop| !hop.is_caused_by_consumer());
         since.map(|hop| &*hop.queue).collect()
     }
 }

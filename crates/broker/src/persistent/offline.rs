@@ -41,7 +41,7 @@ impl Session {
 }
 
 impl ShardSession {
-    /// Removes the offline sessions from the cached routes of a batch, and returns what it replaces.
+    /// Removes the offline sessions from the cached routes of a batch, and returns the old routes.
     pub(crate) fn leave_out_all_offline(
         &mut self,
         batch: &(impl Iterator<Item = DestinationId> + Clone),

@@ -3,6 +3,7 @@
 //! Each run appends the message together with a record of the due time that it covers. Every due
 //! time therefore runs only once, even if the process crashes or the clock is set back a little.
 
+pub(crate) mod across;
 pub(crate) mod calendar;
 pub(crate) mod calls;
 mod correction;

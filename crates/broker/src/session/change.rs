@@ -3,7 +3,7 @@
 use super::Session;
 use super::call::{Call, Place, Repeat};
 use super::local::ShardSession;
-use crate::sharding::partition::Boxed;
+use crate::delivery::partition::Boxed;
 use crate::stats::audit::Audit;
 use courant_engine::Topology::{
     Bind, ChangeQueue, DeclareExchange, DeclareNamespace, DeclareQueue, DeclareQueueWith,

@@ -25,7 +25,7 @@ pub(crate) mod settle_by_id;
 pub(crate) mod subscriber;
 
 use crate::delivery::link::Ending;
-use crate::sharding::partition::Boxed;
+use crate::delivery::partition::Boxed;
 use call::Call;
 use courant_engine::Refusal;
 use local::ShardSession;

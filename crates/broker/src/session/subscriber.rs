@@ -211,7 +211,7 @@ impl Session {
         if courant_engine::internal::is_internal(&queue) {
             return Err(Refusal::ReservedName);
         }
-        // A subscription on another shard passes this permission on, so that the next leader has it too.
+        // A subscription on another shard passes this permission on to each of its leaders.
         self.local().shard.lock().engine.join_group(self.local().id, &queue, pattern);
         self.router.call(JoinGroup { pattern, queue: &queue, policies: policies.clone() }).await?
     }

@@ -2,9 +2,9 @@
 //!
 //! `node/growth.rs` in the cluster crate takes the steps.
 
+use crate::delivery::partition::Partition;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
-use crate::sharding::partition::Partition;
 use crate::sharding::topology::table::await_leadership;
 use courant_engine::partition::{Layout, shard_of_seq};
 use courant_engine::{Definition, Record, Refusal};

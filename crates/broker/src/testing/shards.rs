@@ -1,9 +1,9 @@
 //! Shards that are linked within one process, without Raft.
 
 use crate::broker::Broker;
+use crate::delivery::partition::{Boxed, Partition, Shards, SharedLayout, Tunnel};
 use crate::error::Refused;
 use crate::options::Options;
-use crate::sharding::partition::{Boxed, Partition, Shards, SharedLayout, Tunnel};
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
 use std::sync::atomic::{AtomicU16, Ordering};

@@ -21,8 +21,8 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "broker",
         "limits platform clock error stats message memory log backup options inspect \
-         push delivery access shard jobs session schedule admin persistent broker cluster \
-         testing lib",
+         push delivery access shard jobs session sharding schedule admin persistent broker \
+         cluster testing lib",
     ),
     ("cluster", "error clock bugs secret options files raft net node offline lib"),
     (
@@ -31,9 +31,6 @@ const LAYERS: &[(&str, &str)] = &[
          mqtt http push udp cluster lib",
     ),
 ];
-
-/// This directory of the broker extends several layers, so only the rule on cycles applies to it.
-const UNLAYERED: &str = "sharding";
 
 pub(super) fn check(files: &[TreeFile], sources: &[SourceFile]) -> Vec<Finding> {
     let mut findings = entries(files);
@@ -71,7 +68,6 @@ fn directions(imports: &[Import<'_>], src: &str, layers: &[&str]) -> Vec<Finding
         let rank = |name: &str| layers.iter().position(|layer| *layer == name);
         let message = match (rank(from), rank(to)) {
             (Some(from), Some(to)) if to <= from => continue,
-            _ if from == UNLAYERED || to == UNLAYERED => continue,
             (Some(_), Some(_)) => format!(
                 "`{from}` must not import `{to}`, which is above it: move the shared item down, or \
                  let `{from}` define a trait"

@@ -4,11 +4,11 @@ use super::properties::all_delivered;
 use super::settings;
 use crate::admin::browse::BrowsedMessage;
 use crate::admin::connections::{ChannelReport, Listening, SessionReport, SubscriptionReport};
+use crate::admin::merged::Details;
 use crate::admin::overview::{FoundQueue, Overview, Stuck, View};
 use crate::jobs::report::WorkerReport;
 use crate::jobs::sample::Rates;
 use crate::schedule::{ScheduleMessage, ScheduleReport};
-use crate::sharding::admin::merged::Details;
 use courant_engine::exchange::Target;
 use courant_engine::{
     AppliedPolicies, ExchangeKind, Header, HeaderFilter, ListedBinding, ListedExchange,

@@ -3,11 +3,11 @@
 use super::lists::{list_fields, object_fields};
 use crate::admin::convert;
 use crate::admin::convert::fields::Record;
+use crate::admin::merged::Merged;
 use crate::delivery::link::Repeats;
 use crate::error::Refused;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
-use crate::sharding::admin::merged::Merged;
 use courant_engine::Refusal;
 use courant_wire::admin::{Answer, Page, Request, Runner};
 use serde::de::DeserializeOwned;

@@ -3,9 +3,9 @@
 use super::{Quota, exchanges, messages, monitoring, objects, queues, schedules};
 use crate::admin::push::{PushReply, PushRequest};
 use crate::admin::request::{AdminAnswer, AdminRequest};
+use crate::delivery::partition::Boxed;
 use crate::error::Refused;
 use crate::session::Session;
-use crate::sharding::partition::Boxed;
 use courant_engine::Refusal;
 
 impl Session {

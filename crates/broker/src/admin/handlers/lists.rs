@@ -7,10 +7,10 @@ use crate::admin::convert::{input, object};
 use crate::admin::handlers::at_leader::ListFields;
 use crate::admin::handlers::at_leader::ShowFields;
 use crate::admin::list::{self, Item, ListRequest};
+use crate::admin::merged::{Entry, EntryPage, Merged};
 use crate::error::Refused;
 use crate::schedule::ScheduleReport;
 use crate::session::Session;
-use crate::sharding::admin::merged::{Entry, EntryPage, Merged};
 use courant_wire::admin::{Answer, Collection, List, Message, Namespace, Page, Request, Schedule};
 use std::ops::Range;
 

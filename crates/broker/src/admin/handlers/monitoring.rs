@@ -4,14 +4,14 @@ use super::{lists, queues};
 use crate::admin::convert::{input, object};
 use crate::admin::explain::Finding;
 use crate::admin::follow::Purpose;
+use crate::admin::merged::Merged;
+use crate::admin::merged::calls::CountOutcomes;
 use crate::admin::overview::SortBy;
 use crate::admin::request::Resource;
 use crate::error::Refused;
 use crate::message::destination::Destination;
 use crate::session::Session;
 use crate::session::call::Call as _;
-use crate::sharding::admin::merged::Merged;
-use crate::sharding::admin::merged::calls::CountOutcomes;
 use courant_engine::{MessageId, Refusal};
 use courant_wire::admin::{self as model, Answer, FoundMessage, Request};
 

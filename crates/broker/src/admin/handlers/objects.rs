@@ -3,10 +3,10 @@
 use super::queues;
 use crate::admin::convert::object;
 use crate::admin::list::Item;
+use crate::admin::merged::Entry;
 use crate::admin::request::Resource;
 use crate::error::Refused;
 use crate::session::Session;
-use crate::sharding::admin::merged::Entry;
 use courant_engine::{QueueCounts, Refusal, Topology};
 use courant_wire::admin::Answer;
 

@@ -136,9 +136,10 @@ impl Server {
                 self.session.outbox().flush_news();
             }
             let wait = self.blocked.as_ref().map(|(_, wait)| *wait);
+            let local = self.session.local();
             let (kind, frame) = tokio::select! {
                 next = self.requests.next() => next?,
-                () = self.session.local().wait_here(wait.unwrap_or(Wait::Alarm)), if wait.is_some() => {
+                () = local.wait_here(wait.unwrap_or(Wait::Alarm)), if wait.is_some() => {
                     let (publish, _) = self.blocked.take()?;
                     self.publish(publish)?;
                     continue;

@@ -44,7 +44,10 @@ struct Writer(Vec<u8>);
 /// Defines the methods for the types that cannot be a call.
 macro_rules! rejected {
     ($($method:ident$(<$value:ident>)?($($argument:ty),*) -> $result:ident;)*) => {$(
-        fn $method$(<$value: ?Sized>)?(self, $(_: $argument),*) -> Result<Self::$result, EncodeError> {
+        fn $method$(<$value: ?Sized>)?(
+            self,
+            $(_: $argument),*
+        ) -> Result<Self::$result, EncodeError> {
             Err(not_a_call())
         }
     )*};

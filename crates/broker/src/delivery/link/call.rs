@@ -4,8 +4,8 @@
 use super::Link;
 use super::arguments;
 use super::hello::Hello;
+use crate::delivery::partition::Partition;
 use crate::error::Refused;
-use crate::sharding::partition::Partition;
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
 use futures_util::future::join_all;

@@ -29,9 +29,9 @@ use crate::clock::Clocks;
 use crate::delivery::joint::Part;
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::{LiveFormat, Tag};
+use crate::delivery::partition::Partition;
 use crate::error::Refused;
 use crate::platform::tasks;
-use crate::sharding::partition::Partition;
 use bytes::Bytes;
 use courant_engine::{Handle, Refusal, Selector, Verdict};
 use frame::{Reader, Writer, barrier, put, put_field, request};
@@ -56,7 +56,7 @@ pub(crate) enum Ending {
     Interrupted = 3,
 }
 
-/// What depends on a publish. See `session/output.rs`.
+/// What depends on a publish. See `session/local/output.rs`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stake {
     /// Its connection has no earlier unacked delivery.

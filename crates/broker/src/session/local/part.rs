@@ -8,7 +8,7 @@ use courant_engine::Refusal;
 
 impl Outcome {
     /// Returns true for any error but a missing name, which another shard may have.
-    pub(super) fn is_rejected(self) -> bool {
+    pub(crate) fn is_rejected(self) -> bool {
         use Refusal::{NoSuchExchange, NoSuchQueue, NoSuchTopic};
         !matches!(self.result, Ok(_) | Err(NoSuchQueue | NoSuchTopic | NoSuchExchange))
     }

@@ -1,7 +1,7 @@
 //! What a broker knows about the shards without asking them.
 
 use super::ShardSession;
-use crate::sharding::partition::Partition;
+use crate::delivery::partition::Partition;
 use courant_engine::internal::{DELAYED, RECEIPTS};
 use courant_engine::partition::ShardSet;
 

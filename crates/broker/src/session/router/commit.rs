@@ -12,7 +12,7 @@ use crate::session::local::output::Confirms;
 use crate::session::local::publish::{DestinationId, Outgoing, Published};
 use crate::session::local::transaction::{Targets, TransactionError, With};
 use crate::session::local::way::{Outcome, Way};
-use crate::sharding::topology::lease::Method;
+use crate::shard::routing::Method;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Handle, Properties, Refusal, RouteBy, Selector, Verdict};
 use serde::{Deserialize, Serialize};

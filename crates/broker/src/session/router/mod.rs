@@ -18,9 +18,9 @@ pub(crate) mod ways;
 
 use crate::delivery::link::{Ending, Hello, Link, Reply, Request, decode_reply};
 use crate::delivery::outbox::Outbox;
+use crate::delivery::partition::Boxed;
 use crate::session::call::{Call, Place};
 use crate::session::local::ShardSession;
-use crate::sharding::partition::Boxed;
 use consume::{BeginDeliveries, Configure};
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;

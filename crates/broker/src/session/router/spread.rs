@@ -20,7 +20,7 @@ use crate::session::local::batch::{put_messages, read_outcome};
 use crate::session::local::publish::{Backpressure, DestinationId, Outgoing, Published};
 use crate::session::local::publish_mode::PartialDelivery;
 use crate::session::local::way::{Outcome, Share, Wait};
-use crate::sharding::topology::lease::WAIT_MAX;
+use crate::shard::routing::WAIT_MAX;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Denial, MessageId, Refusal};
 use courant_storage::{Ticket, crc32c_seeded};

@@ -2,11 +2,11 @@
 
 use super::Router;
 use super::links::{Links, Question};
+use crate::jobs::parcel::owning_name;
 use crate::session::local::publish::{DestinationId, Outgoing};
 use crate::session::local::route_cache::CachedRoute;
 use crate::session::local::way::{Owners, Way};
-use crate::sharding::messages::parcel::owning_name;
-use crate::sharding::topology::lease::Method;
+use crate::shard::routing::Method;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Publish, Refusal, RouteBy};

@@ -1,6 +1,7 @@
 //! Finds the shards of a message by asking the owner of its exchange for the listeners.
 
 use crate::delivery::link::decode;
+use crate::jobs::parcel::owning_name;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use crate::session::local::publish::Outgoing;
@@ -8,7 +9,6 @@ use crate::session::local::way::Way;
 use crate::session::router::Router;
 use crate::session::router::links::Question;
 use crate::session::router::ways::parts;
-use crate::sharding::messages::parcel::owning_name;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Publish, Refusal};
 use serde::{Deserialize, Serialize};

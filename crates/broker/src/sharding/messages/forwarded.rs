@@ -1,14 +1,11 @@
-//! Receives the dead letters and the moved messages of other shards (`crossing.rs`).
+//! Receives the dead letters and the moved messages of other shards (`jobs/crossing.rs`).
 
-use crate::delivery::link::Request;
 use crate::jobs::forward::{Moved, Once};
 use crate::jobs::mover::requested_delay;
+use crate::jobs::parcel::{Arrival, Forwarded, destinations, is_unroutable, may_pass};
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use crate::shard::state::State;
-use crate::sharding::messages::parcel::{
-    Arrival, Forwarded, destinations, is_unroutable, may_pass,
-};
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
 use serde::{Deserialize, Serialize};
@@ -21,7 +18,7 @@ pub(crate) struct AcceptForwarded {
 }
 
 impl Call for AcceptForwarded {
-    const NAME: &'static str = "accept_forwarded_at";
+    const NAME: &'static str = Forwarded::CALL;
     type Reply = Result<Vec<Arrival>, Refusal>;
 
     fn place(&self) -> Place<'_> {
@@ -34,17 +31,6 @@ impl Call for AcceptForwarded {
 
     async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session.accept_forwarded(&self.batch).await
-    }
-}
-
-impl AcceptForwarded {
-    /// Like [`Call::request`], for messages that the sender keeps.
-    pub(crate) fn request_for(batch: &[&Forwarded]) -> Request<<Self as Call>::Reply> {
-        #[derive(Serialize)]
-        struct Borrowed<'a> {
-            batch: &'a [&'a Forwarded],
-        }
-        Request::new(Self::NAME, &Borrowed { batch })
     }
 }
 

@@ -2,6 +2,7 @@
 //! until this shard has recorded it. Schedules and MQTT's `QoS` 2 use this.
 
 use crate::jobs::forward::hidden_key;
+use crate::jobs::parcel::{Address, Parcel, is_unroutable};
 use crate::message::confirm::ConfirmLevel;
 use crate::message::envelope;
 use crate::session::Session;
@@ -11,7 +12,6 @@ use crate::session::local::publish::{DestinationId, Outgoing, REFUSED_PAUSE};
 use crate::session::local::publish_mode::{PartialDelivery, PublishMode};
 use crate::session::local::transaction::With;
 use crate::session::local::way::Way;
-use crate::sharding::messages::parcel::{Address, Parcel, is_unroutable};
 use courant_engine::partition::ShardSet;
 use courant_engine::{Header, Properties, Refusal, Route};
 use serde::{Deserialize, Serialize};

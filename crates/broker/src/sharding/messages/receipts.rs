@@ -26,15 +26,13 @@ use serde_bytes::ByteBuf;
 use tokio::task::JoinSet;
 
 use crate::delivery::link::Request;
+use crate::delivery::partition::Partition;
+use crate::jobs::parcel::{Address, BATCH_BYTES_MAX, CALL_TIME_MAX, Parcel, is_unroutable};
 use crate::message::confirm::ConfirmLevel;
 use crate::session::Session;
 use crate::session::local::publish::Outgoing;
 use crate::session::local::transaction::With;
 use crate::session::local::way::Way;
-use crate::sharding::messages::parcel::{
-    Address, BATCH_BYTES_MAX, CALL_TIME_MAX, Parcel, is_unroutable,
-};
-use crate::sharding::partition::Partition;
 
 /// The pause between two attempts to reach a shard that has no leader.
 const RETRY: Duration = Duration::from_millis(100);

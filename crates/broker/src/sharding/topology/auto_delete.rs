@@ -3,13 +3,13 @@
 //! The shard that reports the last removal asks the owner to delete the exchange. A client that has
 //! lost its connection can return before that, and declare the exchange in order to bind again.
 
-use super::lease::WAIT_MAX;
 use super::table::{POLL_TIME, alive};
+use crate::delivery::partition::Partition;
 use crate::platform::tasks;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use crate::shard::Shard;
-use crate::sharding::partition::Partition;
+use crate::shard::routing::WAIT_MAX;
 use courant_engine::bugs::Bug;
 use courant_engine::{ExchangeId, ExchangePlace, Refusal, Topology};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! Makes a change on the shard that owns its name, and reports it to the others.
 
+use crate::delivery::partition::Boxed;
 use crate::session::local::ShardSession;
-use crate::sharding::partition::Boxed;
 use courant_engine::Topology::{Bind, DeclareExchange, DeclareNamespace, DeleteExchange, Unbind};
 use courant_engine::Topology::{ChangeQueue, DeclareQueue, DeclareQueueWith};
 use courant_engine::bugs::Bug;

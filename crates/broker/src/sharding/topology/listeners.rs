@@ -7,10 +7,10 @@
 //! The remote methods check no permission, because shards call them over their own links.
 
 use crate::delivery::link::{Reply, Request};
+use crate::delivery::partition::Boxed;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use crate::shard::Shard;
-use crate::sharding::partition::Boxed;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::partition::ShardSet;
 use courant_engine::{ExchangeId, ExchangeKind, ExchangeOptions, Original, Refusal, Topology};

@@ -4,14 +4,13 @@
 //! - `change.rs` sends a change to the shard that owns its name.
 //! - `copies.rs` binds to an exchange of another shard, and `listeners.rs` tracks the shards that
 //!   have done so.
-//! - `table.rs` keeps the routing table and its copies current. `lease.rs` has the state of a copy.
+//! - `table.rs` keeps the routing table and its copies current. `shard/routing.rs` has their state.
 //! - `auto_delete.rs` deletes the exchanges that have lost their last binding.
 //! - `namespaces.rs` keeps the namespaces and policies equal on all shards.
 
 pub(crate) mod auto_delete;
 pub(crate) mod change;
 pub(crate) mod copies;
-pub(crate) mod lease;
 pub(crate) mod listeners;
 pub(crate) mod namespaces;
 pub(crate) mod table;

@@ -8,12 +8,12 @@
 //! [`reconcile`] completes the requests that have failed halfway.
 
 use crate::delivery::link::{Request, encode};
+use crate::delivery::partition::Partition;
 use crate::error::Refused;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use crate::shard::Shard;
-use crate::sharding::partition::Partition;
 use crate::stats::audit::Audit;
 use courant_engine::{Name, NamespaceState, PolicyRule, Refusal, Topology};
 use futures_util::future::join_all;

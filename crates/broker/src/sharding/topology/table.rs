@@ -7,14 +7,14 @@
 use crate::access::stored::{PAGE_BYTES_MAX, Update};
 use crate::delivery::link::stream::PATIENCE;
 use crate::delivery::link::{Hello, Link};
+use crate::delivery::partition::Partition;
 use crate::platform::tasks;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
-use crate::sharding::partition::Partition;
+use crate::shard::routing::{Method, WAIT_MAX};
 use crate::sharding::topology::auto_delete::{REDECLARE_WINDOW, delete_if_unused};
-use crate::sharding::topology::lease::{Method, WAIT_MAX};
 use courant_engine::bugs::Bug;
 use courant_engine::partition::{SHARDS_MAX, ShardSet};
 use courant_engine::{ACCOUNTS_FORMAT, Account, Definition, Record, Refusal, RoutingChange};

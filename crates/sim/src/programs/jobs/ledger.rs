@@ -262,10 +262,8 @@ impl Ledger {
             self.outputs.keys().filter(|it| it.split('.').next() == Some(name)).collect();
         let may_vanish = history.may_be_canceled || history.may_expire_or_overflow(script);
         let is_confirmed = matches!(history.publish, Publish::Confirmed(_));
-        let keeps_dead = script
-            .settings
-            .iter()
-            .any(|it| it.starts_with("max_attempts") || it.starts_with("dead_letter"));
+        let has = |setting| script.settings.iter().any(|it| it.starts_with(setting));
+        let keeps_dead = has("max_attempts") || has("dead_letter");
         let may_be_discarded = !keeps_dead && history.has(&[Response::Rejected]);
         let is_also_acked =
             !dead.is_empty() && history.has(&[Response::Committed]) && !history.may_be_canceled;

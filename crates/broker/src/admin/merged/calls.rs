@@ -269,26 +269,3 @@ impl Call for ReadTotals {
         session.stored_totals()
     }
 }
-
-/// Closes a connection whose home is a shard.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct CloseConnection<'a> {
-    pub(crate) id: &'a str,
-}
-
-impl Call for CloseConnection<'_> {
-    const NAME: &'static str = "close_connection_at";
-    type Reply = Result<bool, Refusal>;
-
-    fn place(&self) -> Place<'_> {
-        Place::Each
-    }
-
-    fn repeat(&self) -> Repeat {
-        Repeat::RunAgain
-    }
-
-    async fn run(self, session: &mut ShardSession) -> Self::Reply {
-        session.close_connection(self.id)
-    }
-}

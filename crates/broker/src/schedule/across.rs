@@ -3,7 +3,9 @@
 //! A schedule is stored on the shard that owns its name. A run is written to the other shards
 //! first, with its due time as the deduplication key, and is recorded here last.
 
+use crate::delivery::partition::Partition;
 use crate::error::Refused;
+use crate::jobs::parcel::{Address, CALL_TIME_MAX, is_unroutable, owner_of};
 use crate::message::destination::{Destination, Target};
 use crate::platform::threads;
 use crate::schedule::{Definition, message_of, outgoing};
@@ -13,8 +15,6 @@ use crate::session::embedded::EmbeddedSession;
 use crate::session::local::ShardSession;
 use crate::session::local::transaction::{Run, With};
 use crate::sharding::messages::keyed::Sent;
-use crate::sharding::messages::parcel::{Address, CALL_TIME_MAX, is_unroutable, owner_of};
-use crate::sharding::partition::Partition;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::{Name, NamespaceId, Publish, Refusal};
 use parking_lot::Mutex;

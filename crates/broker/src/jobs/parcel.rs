@@ -1,10 +1,11 @@
 //! The messages that the broker itself sends to other shards, and its record of where they arrived.
 
+use crate::delivery::link::Request;
+use crate::delivery::partition::Partition;
 use crate::jobs::forward::{Forwarding, Moved};
 use crate::message::destination::Destination;
 use crate::message::envelope::{self, Envelope};
 use crate::shard::Shard;
-use crate::sharding::partition::Partition;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::internal::is_internal;
 use courant_engine::partition::ShardSet;
@@ -50,7 +51,7 @@ impl Address {
     }
 
     /// Hashes a key together with this destination. The keys of publishers use another hash
-    /// function (`session/dedup.rs`), so they cannot collide with these.
+    /// function (`session/local/dedup.rs`), so they cannot collide with these.
     pub(crate) fn hash_key(&self, namespace: &str, key: &[u8]) -> u128 {
         let (kind, name, routing_key) = self.destination().parts();
         let mut hasher = Sha512_256::new();
@@ -141,6 +142,18 @@ impl Forwarded {
             skips_full: how.skips_full,
             is_routed: how.is_routed,
         }
+    }
+
+    /// The name of the call `AcceptForwarded`, whose type is in a higher layer.
+    pub(crate) const CALL: &str = "accept_forwarded_at";
+
+    /// Encodes that call, without copying the messages first.
+    pub(crate) fn request(batch: &[&Self]) -> Request<Result<Vec<Arrival>, Refusal>> {
+        #[derive(Serialize)]
+        struct Arguments<'a> {
+            batch: &'a [&'a Forwarded],
+        }
+        Request::new(Self::CALL, &Arguments { batch })
     }
 
     /// Returns the shard that the message leaves, to whose clock its times refer.

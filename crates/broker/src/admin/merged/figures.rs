@@ -1,22 +1,22 @@
 //! Adds up the counters, overviews and histories of all shards.
 
 use super::Merged;
+use crate::admin::merged::calls::CountConnections;
+use crate::admin::merged::calls::FindQueues;
+use crate::admin::merged::calls::ReadHistory;
+use crate::admin::merged::calls::ReadOverview;
+use crate::admin::merged::calls::ReadQueueHistory;
+use crate::admin::merged::calls::ReadStats;
+use crate::admin::merged::calls::ReadTotals;
 use crate::admin::overview::{
     Find, FoundQueue, History, Memory, Overview, PROBLEMS, STUCK_MAX, SortBy, Stuck, Volume,
 };
 use crate::delivery::link::Request;
+use crate::delivery::partition::Boxed;
 use crate::error::Refused;
 use crate::session::Session;
 use crate::session::call::Call as _;
 use crate::session::local::ShardSession;
-use crate::sharding::admin::merged::calls::CountConnections;
-use crate::sharding::admin::merged::calls::FindQueues;
-use crate::sharding::admin::merged::calls::ReadHistory;
-use crate::sharding::admin::merged::calls::ReadOverview;
-use crate::sharding::admin::merged::calls::ReadQueueHistory;
-use crate::sharding::admin::merged::calls::ReadStats;
-use crate::sharding::admin::merged::calls::ReadTotals;
-use crate::sharding::partition::Boxed;
 use crate::stats::StatsSnapshot;
 use courant_engine::Refusal;
 use courant_engine::collections::OrderBy as _;

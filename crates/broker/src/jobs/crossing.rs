@@ -12,17 +12,16 @@
 use crate::clock::Stopwatch;
 use crate::clock::WallTime;
 use crate::delivery::link::{Hello, Link};
+use crate::delivery::partition::Partition;
 use crate::jobs::forward::{Forwarding, Moved};
+use crate::jobs::parcel::{
+    Arrival, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, CALL_TIME_MAX, Forwarded, Progress, may_pass,
+};
 use crate::jobs::waiting::PAUSE;
 use crate::message::dead_letter::Death;
 use crate::message::destination::name_of;
 use crate::platform::threads;
 use crate::shard::Shard;
-use crate::sharding::messages::forwarded::AcceptForwarded;
-use crate::sharding::messages::parcel::{
-    Arrival, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, CALL_TIME_MAX, Forwarded, Progress, may_pass,
-};
-use crate::sharding::partition::Partition;
 use crate::stats::Stats;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Cause, Leaving, Name, Plan, QueueId, Refusal};
@@ -269,7 +268,7 @@ impl Crossing {
         }
         let open = || Link::open(&self.partition, key.0, &Hello::internal(key.1.as_str()), None);
         let link = lane.link.take().filter(|link| !link.is_broken()).unwrap_or_else(open);
-        let call = link.call(AcceptForwarded::request_for(&batch.iter().collect::<Vec<_>>()));
+        let call = link.call(Forwarded::request(&batch.iter().collect::<Vec<_>>()));
         (lane.link, lane.is_calling, lane.used_at) = (Some(link), true, Stopwatch::start());
         let (key, replies, mover) = (key.clone(), Arc::clone(&self.replies), threads::current());
         let task = async move {

@@ -57,8 +57,8 @@ pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<SessionR
 
 #[cfg(test)]
 mod tests {
+    use crate::admin::merged::Entry;
     use crate::delivery::link::{decode, encode};
-    use crate::sharding::admin::merged::Entry;
     use serde_json::json;
 
     /// Nodes of earlier releases send and expect these names.

@@ -3,13 +3,13 @@
 use super::Merged;
 use crate::admin::connections::{ChannelReport, Listening};
 use crate::admin::list::{Item, Page};
+use crate::admin::merged::calls::ReadQueueEntries;
 use crate::admin::overview::View;
 use crate::error::Refused;
 use crate::jobs::sample::Rates;
 use crate::session::Session;
 use crate::session::call::Call as _;
 use crate::session::local::ShardSession;
-use crate::sharding::admin::merged::calls::ReadQueueEntries;
 use courant_engine::collections::OrderBy as _;
 use courant_engine::exchange::Target;
 use courant_engine::partition::ShardSet;

@@ -3,13 +3,13 @@
 //! A subscription is stored and runs on the shard that owns its name. It consumes a queue of
 //! another shard over a link, like any other client.
 
+use crate::admin::merged::{Merged, merge_by_name};
 use crate::admin::push::{PAGE_MAX, PushReply, PushRequest, failed, note_missing_queue};
 use crate::error::Refused;
 use crate::push::{PushReport, Secret};
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
-use crate::sharding::admin::merged::{Merged, merge_by_name};
 use courant_engine::Refusal;
 use courant_engine::collections::OrderBy as _;
 use courant_engine::partition::ShardSet;
