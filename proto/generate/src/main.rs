@@ -28,12 +28,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     let code = Config::new().bytes(["."]).btree_map(["."]).generate(requests)?;
     let module = Module::from_protobuf_package_name("courant.v1");
     let code = code.get(&module).ok_or("courant.proto has no package courant.v1")?;
-    // The only `impl` blocks convert enums to and from their names, which the broker never does.
-    let mut code = code.clone();
-    while let Some(start) = code.find("\nimpl ") {
-        let length = code[start..].find("\n}").ok_or("an impl block has no end")?;
-        code.replace_range(start..start + length + 2, "");
-    }
     std::fs::write(output.join("messages.rs"), format!("{first_line}\n{code}"))?;
     Ok(())
 }

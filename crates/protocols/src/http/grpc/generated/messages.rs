@@ -778,6 +778,30 @@ pub enum ConfirmLevel {
     /// The message is synced to disk. In a cluster, a majority of the nodes has synced it.
     Committed = 3,
 }
+impl ConfirmLevel {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CONFIRM_LEVEL_UNSPECIFIED",
+            Self::Memory => "CONFIRM_LEVEL_MEMORY",
+            Self::Written => "CONFIRM_LEVEL_WRITTEN",
+            Self::Committed => "CONFIRM_LEVEL_COMMITTED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CONFIRM_LEVEL_UNSPECIFIED" => Some(Self::Unspecified),
+            "CONFIRM_LEVEL_MEMORY" => Some(Self::Memory),
+            "CONFIRM_LEVEL_WRITTEN" => Some(Self::Written),
+            "CONFIRM_LEVEL_COMMITTED" => Some(Self::Committed),
+            _ => None,
+        }
+    }
+}
 // Administration
 
 /// The type of an exchange.
@@ -796,4 +820,32 @@ pub enum ExchangeType {
     Headers = 4,
     /// Routes to one binding, chosen by a hash of the routing key.
     Hash = 5,
+}
+impl ExchangeType {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "EXCHANGE_TYPE_UNSPECIFIED",
+            Self::Direct => "EXCHANGE_TYPE_DIRECT",
+            Self::Fanout => "EXCHANGE_TYPE_FANOUT",
+            Self::Topic => "EXCHANGE_TYPE_TOPIC",
+            Self::Headers => "EXCHANGE_TYPE_HEADERS",
+            Self::Hash => "EXCHANGE_TYPE_HASH",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "EXCHANGE_TYPE_UNSPECIFIED" => Some(Self::Unspecified),
+            "EXCHANGE_TYPE_DIRECT" => Some(Self::Direct),
+            "EXCHANGE_TYPE_FANOUT" => Some(Self::Fanout),
+            "EXCHANGE_TYPE_TOPIC" => Some(Self::Topic),
+            "EXCHANGE_TYPE_HEADERS" => Some(Self::Headers),
+            "EXCHANGE_TYPE_HASH" => Some(Self::Hash),
+            _ => None,
+        }
+    }
 }
