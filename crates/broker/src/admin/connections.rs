@@ -375,11 +375,12 @@ impl Call for CloseConnection<'_> {
     type Reply = Result<bool, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
-        Repeat::RunAgain
+        // The ID can name another connection at a new leader.
+        Repeat::Fail
     }
 
     async fn run(self, session: &mut ShardSession) -> Self::Reply {

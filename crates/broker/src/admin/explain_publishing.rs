@@ -124,7 +124,7 @@ impl Call for FindReach<'_> {
     type Reply = Result<Reach, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

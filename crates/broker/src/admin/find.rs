@@ -133,7 +133,7 @@ impl Call for Scan<'_> {
     type Reply = Result<Found, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

@@ -283,7 +283,7 @@ impl Call for Locate<'_> {
     type Reply = Result<(MessageStatus, u64), Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -331,7 +331,7 @@ impl Call for CancelCopy<'_> {
     type Reply = PerMessage;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -359,7 +359,7 @@ impl Call for EndDelay<'_> {
     type Reply = PerMessage;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

@@ -32,7 +32,7 @@ impl Call for ServePush<'_> {
 
     fn place(&self) -> Place<'_> {
         match self.wanted {
-            PushRequest::List(..) => Place::Each,
+            PushRequest::List(..) => Place::Chosen,
             PushRequest::Set(name, _)
             | PushRequest::Show(name)
             | PushRequest::Test(name)
@@ -67,7 +67,7 @@ impl Call for ListQueuePushes<'_> {
     type Reply = Vec<PushReport>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

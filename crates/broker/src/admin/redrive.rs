@@ -168,7 +168,7 @@ impl Call for ListDeadLetterDestinations {
     type Reply = Vec<Address>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -191,7 +191,7 @@ impl Call for GroupDeadLetters {
     type Reply = Result<(Vec<DeadGroup>, bool), Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

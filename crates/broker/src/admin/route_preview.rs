@@ -97,7 +97,7 @@ impl Call for TraceRoute<'_> {
     type Reply = Result<Trace, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

@@ -224,7 +224,7 @@ impl Call for HasSubscribers<'_> {
     type Reply = Result<bool, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -292,7 +292,7 @@ impl Call for ShowExchange<'_> {
     type Reply = Result<ListedExchange, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -429,7 +429,7 @@ impl Call for FindUsedQuota {
     type Reply = Option<String>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -456,7 +456,7 @@ impl Call for FindOriginal<'_> {
     type Reply = Option<(MessageId, u32)>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

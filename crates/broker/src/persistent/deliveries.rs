@@ -5,7 +5,7 @@
 //! written only when the connection ends or a subscription changes.
 
 use crate::session::call::Call as _;
-use crate::session::router::consume::Configure;
+use crate::session::router::consume_calls::Configure;
 use std::sync::Arc;
 
 use courant_engine::{Handle, Header, MessageId, Properties, Refusal};

@@ -14,6 +14,7 @@ mod client_ids;
 mod deliveries;
 mod extension;
 mod groups;
+pub(crate) mod link_end;
 pub(crate) mod linked;
 mod offline;
 mod permitted;

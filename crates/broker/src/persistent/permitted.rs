@@ -1,6 +1,6 @@
 //! Supports topic filters that are wider than the permissions of their user.
 
-use crate::persistent::linked::CheckTopics;
+use crate::persistent::link_end::CheckTopics;
 use crate::persistent::linked::ListTopicKeys;
 use crate::session::call::Call as _;
 use crate::session::local::ShardSession;

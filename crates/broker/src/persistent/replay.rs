@@ -3,8 +3,8 @@
 //! A home makes one call for each step, because a call delays the later requests of its link. The
 //! client may be unable to read on until those have run.
 
-use crate::persistent::linked::ContinueReplay;
-use crate::persistent::linked::StartReplay;
+use crate::persistent::link_end::ContinueReplay;
+use crate::persistent::link_end::StartReplay;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ impl Persistent {
     /// Call this after the subscriptions exist. Later values reach them like any other message.
     pub async fn replay_start(&self, session: &mut Session) -> Result<ReplayStart, Refusal> {
         if session.is_at_home() {
-            return session.delegate(StartReplay).await?;
+            return session.router.send_to_leader(&StartReplay).await?;
         }
         let retained = self.retained().await?;
         let _frozen = retained.freeze().await;
@@ -79,7 +79,10 @@ impl Persistent {
             loop {
                 let next = match link {
                     Some(_) => {
-                        session.delegate(ContinueReplay { step: step.clone(), tag }).await??
+                        session
+                            .router
+                            .send_to_leader(&ContinueReplay { step: step.clone(), tag })
+                            .await??
                     }
                     None => step.run(self.retained().await?, session, &*format).await?,
                 };

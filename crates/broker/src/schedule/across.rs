@@ -38,7 +38,7 @@ impl Call for ProbeDestination {
     type Reply = Result<(), Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

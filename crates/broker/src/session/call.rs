@@ -18,16 +18,17 @@ pub(crate) enum Place<'a> {
     Shard(u16),
     /// The shard that lists the session's connection. For a home, that is shard 0.
     Connection,
-    /// Every shard has its own part. The caller chooses shards with `call_on` or `gather`, and
-    /// otherwise gets the part of its own broker.
-    Each,
+    /// The shards that the caller names in `call_on` or `gather`. Without any, it is the session's
+    /// own broker, which on a home has no queues.
+    Chosen,
 }
 
 /// An operation on one shard. The order and the types of the struct's fields are part of the
 /// protocol between nodes.
 ///
 /// A few operations combine others on a leader, such as the admin request of a home. They implement
-/// `Call<Session>`, and are started with `Session::delegate`.
+/// `Call<Session>`, and are started with `Session::delegate`. Those of a home's MQTT client
+/// implement `Call<LinkEnd>`.
 pub(crate) trait Call<On: Send = ShardSession>: Serialize + Send + Sized {
     /// The name in that protocol, which must never change.
     const NAME: &'static str;

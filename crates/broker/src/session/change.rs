@@ -371,7 +371,7 @@ impl Call for ChangeTopology<'_> {
 
     fn place(&self) -> Place<'_> {
         match self.change.get() {
-            DeclareNamespace(_) => Place::Each,
+            DeclareNamespace(_) => Place::Chosen,
             DeclareExchange(name, _)
             | DeleteExchange { name, .. }
             | DeclareQueue(name, _)

@@ -33,15 +33,7 @@ impl Session {
     /// Queues that depend on a message's headers do not count.
     #[doc(hidden)]
     pub fn consumes_from(&self, to: DestinationId) -> bool {
-        let engine = &self.local().shard.lock().engine;
-        let route = self
-            .local()
-            .known
-            .get(to.0 as usize)
-            .and_then(|it| it.resolve(engine, self.local().id, None).ok());
-        route.is_some_and(|route| {
-            route.queues().any(|queue| engine.consumes_from(self.local().id, queue))
-        })
+        self.local().consumes_from(to)
     }
 
     /// Returns the ID of the message that has already been published with the deduplication key of

@@ -40,6 +40,9 @@ impl Call<Session> for DeclareSubscriber<'_> {
     async fn run(self, session: &mut Session) -> Self::Reply {
         let Self { topic, key, name, policies } = self;
         let queue = subscriber_queue(topic, name);
+        if topic != ALL_TOPICS {
+            session.provide(topic).await?;
+        }
         let (exchange, key) = session.local_mut().listen_at(topic, key).await?;
         session.allow_hearing(exchange, key)?;
         {
@@ -144,7 +147,7 @@ impl Session {
     /// Creates `exchange` if it is a built-in exchange, which clients do not have to declare.
     pub async fn provide(&mut self, exchange: &str) -> Result<(), Refusal> {
         let Some(kind) = provided(exchange) else { return Ok(()) };
-        if self.local().is_own(exchange) {
+        if self.is_own(exchange) && self.has_exchange(exchange) {
             return self.local_mut().provide_own(exchange).await;
         }
         self.change(Topology::DeclareExchange(exchange, ExchangeOptions::of(kind))).await

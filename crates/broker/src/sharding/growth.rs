@@ -69,7 +69,7 @@ impl Call for StoreLayout {
     type Reply = Result<Vec<u64>, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

@@ -23,7 +23,7 @@ impl Call for ListPart {
     type Reply = Result<SentPart, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -49,7 +49,7 @@ impl Call for ReadQueueEntries {
     type Reply = Result<Vec<Entry>, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -72,7 +72,7 @@ impl Call for ReadLinkUsage {
     type Reply = Vec<LinkUsage>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -93,7 +93,7 @@ impl Call for ReadStats {
     type Reply = Result<StatsPart, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -117,7 +117,7 @@ impl Call for ReadOverview {
     type Reply = Result<OverviewPart, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -145,7 +145,7 @@ impl Call for FindQueues<'_> {
     type Reply = Result<(Vec<FoundQueue>, usize), Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -167,7 +167,7 @@ impl Call for CountOutcomes {
     type Reply = Result<[u64; 3], Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -191,7 +191,7 @@ impl Call for ReadHistory {
     type Reply = Result<History, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -237,7 +237,7 @@ impl Call for CountConnections {
     type Reply = Result<Vec<usize>, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -258,7 +258,7 @@ impl Call for ReadTotals {
     type Reply = Result<StoredTotals, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

@@ -18,6 +18,7 @@ use crate::broker::Broker;
 use crate::delivery::link::frame::{Reader, request};
 use crate::delivery::link::{Hello, decode};
 use crate::delivery::partition::Tunnel;
+use crate::persistent::link_end::LinkEnd;
 use crate::platform::tasks;
 use crate::shard::phase::Phase;
 use courant_engine::bugs::Bug;
@@ -62,7 +63,7 @@ async fn serve(broker: Broker, mut requests: Requests, window: &Arc<Window>) -> 
     });
     drop(broker);
     let report = |refusal: &_| window.writer.append(|out| put_closed(out, *refusal, false));
-    Server::new(attached.inspect_err(report).ok()?, requests).serve().await;
+    Server::new(LinkEnd::of_shard(attached.inspect_err(report).ok()?), requests).serve().await;
     drop(connection);
     Some(())
 }

@@ -4,6 +4,7 @@
 use crate::delivery::link::signature::Signature;
 use crate::delivery::link::{Reply, arguments, encode};
 use crate::delivery::partition::Boxed;
+use crate::persistent::link_end::LinkEnd;
 use crate::session::Session;
 use crate::session::call::{Call, Repeat};
 use crate::session::local::ShardSession;
@@ -17,12 +18,12 @@ macro_rules! registry {
     ($($call:ty,)*) => {
         /// Starts a call. Returns `None` if its name is from a later release.
         pub(super) fn serve<'a>(
-            session: &'a mut Session,
+            end: &'a mut LinkEnd,
             name: &str,
             bytes: &'a [u8],
         ) -> Option<Served<'a>> {
             $(if name == <$call>::NAME {
-                return Some(run::<_, $call>(session, bytes));
+                return Some(run::<_, $call>(end, bytes));
             })*
             None
         }
@@ -34,20 +35,26 @@ macro_rules! registry {
     };
 }
 
-/// The part of a link's session that a call runs on.
+/// The part of a link's end that a call runs on.
 trait Target: Send {
-    fn of(session: &mut Session) -> &mut Self;
+    fn of(end: &mut LinkEnd) -> &mut Self;
 }
 
 impl Target for ShardSession {
-    fn of(session: &mut Session) -> &mut Self {
-        session.local_mut()
+    fn of(end: &mut LinkEnd) -> &mut Self {
+        end.session.local_mut()
     }
 }
 
 impl Target for Session {
-    fn of(session: &mut Session) -> &mut Self {
-        session
+    fn of(end: &mut LinkEnd) -> &mut Self {
+        &mut end.session
+    }
+}
+
+impl Target for LinkEnd {
+    fn of(end: &mut LinkEnd) -> &mut Self {
+        end
     }
 }
 
@@ -112,18 +119,18 @@ registry! {
     crate::admin::routed::ReadNamespaceMetadata,
     crate::admin::routed::ShowExchange<'_>,
     crate::cluster::logins::FetchUsers<'_>,
-    crate::persistent::linked::CheckTopics,
-    crate::persistent::linked::ContinueReplay<'_>,
-    crate::persistent::linked::CountClients,
+    crate::persistent::link_end::CheckTopics,
+    crate::persistent::link_end::ContinueReplay<'_>,
+    crate::persistent::link_end::CountClients,
+    crate::persistent::link_end::OpenClient,
+    crate::persistent::link_end::PublishRetained<'_>,
+    crate::persistent::link_end::SetMembership<'_>,
+    crate::persistent::link_end::SetWill,
+    crate::persistent::link_end::StartReplay,
+    crate::persistent::link_end::TakeSysTurn,
     crate::persistent::linked::DeleteMqttState,
     crate::persistent::linked::ListTopicKeys<'_>,
-    crate::persistent::linked::OpenClient,
-    crate::persistent::linked::PublishRetained<'_>,
-    crate::persistent::linked::SetMembership<'_>,
     crate::persistent::linked::SetSessionExpiry<'_>,
-    crate::persistent::linked::SetWill,
-    crate::persistent::linked::StartReplay,
-    crate::persistent::linked::TakeSysTurn,
     crate::persistent::records::RemoveRecord<'_>,
     crate::persistent::records::StoreRecords<'_>,
     crate::schedule::across::ProbeDestination,
@@ -134,15 +141,15 @@ registry! {
     crate::session::change::ChangeTopology<'_>,
     crate::session::router::commit::CheckCommit<'_>,
     crate::session::router::commit::Commit<'_>,
-    crate::session::router::consume::BeginDeliveries,
-    crate::session::router::consume::ChangeSubscription,
-    crate::session::router::consume::Claim<'_>,
-    crate::session::router::consume::Configure,
-    crate::session::router::consume::DeliverAsStream,
-    crate::session::router::consume::MarkWorker,
-    crate::session::router::consume::Receive<'_>,
-    crate::session::router::consume::SetArguments<'_>,
-    crate::session::router::consume::Subscribe<'_>,
+    crate::session::router::consume_calls::BeginDeliveries,
+    crate::session::router::consume_calls::ChangeSubscription,
+    crate::session::router::consume_calls::Claim<'_>,
+    crate::session::router::consume_calls::Configure,
+    crate::session::router::consume_calls::DeliverAsStream,
+    crate::session::router::consume_calls::MarkWorker,
+    crate::session::router::consume_calls::Receive<'_>,
+    crate::session::router::consume_calls::SetArguments<'_>,
+    crate::session::router::consume_calls::Subscribe<'_>,
     crate::session::router::settle::Acknowledge<'_>,
     crate::session::router::settle::Settle<'_>,
     crate::session::settle_by_id::AcknowledgeUpTo<'_>,
@@ -180,15 +187,15 @@ registry! {
 }
 
 fn run<'a, On: Target + 'a, C: Call<On> + Deserialize<'a> + 'a>(
-    session: &'a mut Session,
+    end: &'a mut LinkEnd,
     bytes: &'a [u8],
 ) -> Served<'a> {
     Box::pin(async move {
         let call: C = arguments::decode(bytes)?;
-        let rule = session.local().may_be_repeated().then(|| call.repeat());
+        let rule = end.session.local().may_be_repeated().then(|| call.repeat());
         let reply = match rule {
             Some(Repeat::Fail) => C::Reply::of_error(Refusal::LeaderChanged)?,
-            _ => call.run_for_link(On::of(session)).await,
+            _ => call.run_for_link(On::of(end)).await,
         };
         if rule == Some(Repeat::MissingIsDone) && reply.error().is_some_and(Refusal::is_missing) {
             return encode(&Ok::<(), Refusal>(()));

@@ -9,7 +9,7 @@ use super::requests::Requests;
 use crate::delivery::link::frame::{Fields, barrier, event, put, put_field, request};
 use crate::delivery::link::{Ending, Stake, encode};
 use crate::message::confirm::ConfirmLevel;
-use crate::session::Session;
+use crate::persistent::link_end::LinkEnd;
 use crate::session::local::ShardSession;
 use crate::session::local::batch::{Received, put_outcomes};
 use crate::session::local::outcome_log::{OutcomeLog, home_record};
@@ -26,7 +26,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 pub(super) struct Server {
-    session: Session,
+    end: LinkEnd,
     requests: Requests,
     /// The publish that waits for capacity, and what it waits for.
     blocked: Option<(Publish, Wait)>,
@@ -43,14 +43,14 @@ struct Publish {
 }
 
 impl Server {
-    pub(super) fn new(session: Session, mut requests: Requests) -> Self {
-        requests.outbox = Some(Arc::clone(session.outbox()));
-        Self { session, requests, blocked: None, has_dropped_call: false, out: Vec::new() }
+    pub(super) fn new(end: LinkEnd, mut requests: Requests) -> Self {
+        requests.outbox = Some(Arc::clone(end.session.outbox()));
+        Self { end, requests, blocked: None, has_dropped_call: false, out: Vec::new() }
     }
 
     /// Serves the link until it ends, and then ends the session.
     pub(super) async fn serve(mut self) {
-        let outbox = Arc::clone(self.session.outbox());
+        let outbox = Arc::clone(self.end.session.outbox());
         let ending = tokio::select! {
             biased;
             () = outbox.closed() => None,
@@ -58,33 +58,34 @@ impl Server {
         };
         outbox.flush();
         let principal = self
+            .end
             .session
             .local()
             .shard
             .lock()
             .engine
-            .principal_of(self.session.local().id)
+            .principal_of(self.end.session.local().id)
             .map(|it| it.0);
         let is_outage = ending.map_or(outbox.refusal().is_none(), |it| it == Ending::Interrupted);
         match ending {
-            Some(Ending::CloseLost) => self.session.close_lost(),
-            Some(Ending::Leave) => self.session.router.end(Ending::Leave),
-            Some(Ending::Close) => Box::pin(self.session.close_and_wait()).await,
+            Some(Ending::CloseLost) => self.end.session.close_lost(),
+            Some(Ending::Leave) => self.end.session.router.end(Ending::Leave),
+            Some(Ending::Close) => Box::pin(self.end.session.close_and_wait()).await,
             None if self.resumes_elsewhere() => {
                 self.pause().await;
                 return outbox.release();
             }
-            None if outbox.refusal().is_some() => self.session.close(),
-            Some(Ending::Interrupted) | None => self.session.close_interrupted(),
+            None if outbox.refusal().is_some() => self.end.session.close(),
+            Some(Ending::Interrupted) | None => self.end.session.close_interrupted(),
         }
         self.unlink().await;
-        self.session.end_mqtt_client(principal, is_outage).await;
+        self.end.end_mqtt_client(principal, is_outage).await;
         outbox.release();
     }
 
     /// Returns true if the term is ending, and the next leader will continue the session.
     fn resumes_elsewhere(&self) -> bool {
-        let ShardSession { shard, resumable, id, .. } = self.session.local();
+        let ShardSession { shard, resumable, id, .. } = self.end.session.local();
         resumable.as_ref().filter(|_| shard.phase() > Phase::Serving).is_some_and(|it| {
             let engine = &shard.lock().engine;
             let has_home = engine.homes().contains_key(&it.home) || Bug::HomeEndsInHandover.is_on();
@@ -94,29 +95,30 @@ impl Server {
 
     /// Sends the remaining replies, and ends the session without requeuing its deliveries.
     async fn pause(&mut self) {
-        let outbox = Arc::clone(self.session.outbox());
+        let outbox = Arc::clone(self.end.session.outbox());
         self.requests.window.keep_link();
         {
-            let engine = &mut self.session.local().shard.lock().engine;
+            let engine = &mut self.end.session.local().shard.lock().engine;
             // A deposed leader can get here first. The end of the session must delete no queue.
             engine.begin_close();
-            engine.abandon_leases(self.session.local().id);
+            engine.abandon_leases(self.end.session.local().id);
         }
-        let after = self.session.local().last_ticket;
+        let after = self.end.session.local().last_ticket;
         if self.blocked.is_none() && !self.has_dropped_call {
             self.out.clear();
             put(&mut self.out, event::PAUSED, |_| {});
             outbox.reply(&self.out, Some((after, ConfirmLevel::Committed)));
         }
-        let _ = outbox.committed(after.max(self.session.settles_synced().unwrap_or(after))).await;
+        let _ =
+            outbox.committed(after.max(self.end.session.settles_synced().unwrap_or(after))).await;
         outbox.flush();
-        self.session.close();
+        self.end.session.close();
     }
 
     /// Drops the stored outcomes of a home's link, and waits until its last acks are committed.
     async fn unlink(&mut self) {
         let ShardSession { shard, resumable: Some(resumable), last_ticket, .. } =
-            self.session.local()
+            self.end.session.local()
         else {
             return;
         };
@@ -125,18 +127,18 @@ impl Server {
             // If this fails, the outcomes end with the home or the term.
             let _ = append(shard, &[record]).await;
         }
-        let ticket = self.session.local_mut().settles_queued(Urgency::Soon).await;
-        let _ = self.session.outbox().committed(ticket).await;
+        let ticket = self.end.session.local_mut().settles_queued(Urgency::Soon).await;
+        let _ = self.end.session.outbox().committed(ticket).await;
     }
 
     /// Runs requests until the home ends the session. Returns `None` if the link breaks first.
     async fn run(&mut self) -> Option<Ending> {
         loop {
             if !self.requests.has_more() {
-                self.session.outbox().flush_news();
+                self.end.session.outbox().flush_news();
             }
             let wait = self.blocked.as_ref().map(|(_, wait)| *wait);
-            let local = self.session.local();
+            let local = self.end.session.local();
             let (kind, frame) = tokio::select! {
                 next = self.requests.next() => next?,
                 () = local.wait_here(wait.unwrap_or(Wait::Alarm)), if wait.is_some() => {
@@ -145,7 +147,7 @@ impl Server {
                     continue;
                 }
             };
-            if let Some(resumable) = &mut self.session.local_mut().resumable {
+            if let Some(resumable) = &mut self.end.session.local_mut().resumable {
                 resumable.request = Fields(&frame).u64().unwrap_or_default();
             }
             match kind {
@@ -153,21 +155,21 @@ impl Server {
                     self.blocked = None;
                     self.publish(Publish { frame, outcomes: Vec::new(), outcome_log: None })?;
                 }
-                request::ACKS => drop(self.session.local_mut().acknowledge_all(Fields(&frame))),
+                request::ACKS => drop(self.end.session.local_mut().acknowledge_all(Fields(&frame))),
                 request::CALL => self.call(Fields(&frame)).await?,
                 request::BARRIER => self.barrier(Fields(&frame)).await?,
-                request::GONE => self.session.set_credit(Some(0), None),
+                request::GONE => self.end.session.set_credit(Some(0), None),
                 request::STAKE => {
                     let mut fields = Fields(&frame);
-                    self.session.local_mut().linked_stake = Stake::from_number(fields.u64()?);
+                    self.end.session.local_mut().linked_stake = Stake::from_number(fields.u64()?);
                     let names = std::iter::from_fn(|| fields.field());
-                    self.session.local_mut().job_queues = names.map(Box::from).collect();
+                    self.end.session.local_mut().job_queues = names.map(Box::from).collect();
                     if let Some((publish, _)) = self.blocked.take() {
                         self.publish(publish)?;
                     }
                 }
-                request::KEEP_LEASES => self.session.local().keep_leases_here(),
-                request::EXEMPT => self.session.exempt_from_limits(),
+                request::KEEP_LEASES => self.end.session.local().keep_leases_here(),
+                request::EXEMPT => self.end.session.exempt_from_limits(),
                 request::END => {
                     let endings =
                         [Ending::Close, Ending::CloseLost, Ending::Leave, Ending::Interrupted];
@@ -183,27 +185,27 @@ impl Server {
     fn publish(&mut self, Publish { frame, mut outcomes, mut outcome_log }: Publish) -> Option<()> {
         let mut fields = Fields(&frame);
         let (id, (mode, wants_ids)) = (fields.u64()?, PublishMode::decode(fields.u8()?));
-        let session = &mut self.session;
-        session.local_mut().mode = mode;
-        let received = Received::read(session.local_mut(), fields.0)?;
+        let session = self.end.session.local_mut();
+        session.mode = mode;
+        let received = Received::read(session, fields.0)?;
         let mut headers = received.header_buffers();
         let properties = received.properties(&mut headers);
         let (first_ids, batch) = (received.first_ids(), received.messages(&properties));
         let is_first_attempt = outcome_log.is_none();
         if is_first_attempt {
             let stored;
-            (outcome_log, stored) = session.local().begin_outcome_log(batch.len());
+            (outcome_log, stored) = session.begin_outcome_log(batch.len());
             outcomes = stored.unwrap_or(outcomes);
         }
         if let Some(outcome_log) = &mut outcome_log {
             outcome_log.note(&outcomes);
         }
-        session.local_mut().buffers.outcome_log = outcome_log;
+        session.buffers.outcome_log = outcome_log;
         let in_rest = |(index, id): (usize, _)| Some((index.checked_sub(outcomes.len())?, id));
-        session.local_mut().buffers.first_ids.extend(first_ids.into_iter().filter_map(in_rest));
-        let published = session.local_mut().publish_rest(&batch, wants_ids, &mut outcomes);
-        session.local_mut().buffers.first_ids.clear();
-        let outcome_log = session.local_mut().buffers.outcome_log.take();
+        session.buffers.first_ids.extend(first_ids.into_iter().filter_map(in_rest));
+        let published = session.publish_rest(&batch, wants_ids, &mut outcomes);
+        session.buffers.first_ids.clear();
+        let outcome_log = session.buffers.outcome_log.take();
         // The home learns when a batch waits. One of release 0.4.0 also needs the reason.
         let report = match (is_first_attempt, published) {
             (_, Err(_)) => Some((id, session.consumes_from(batch.get(outcomes.len())?.to))),
@@ -224,11 +226,11 @@ impl Server {
             return Some(());
         }
         // The home finds the text of a denied message by itself.
-        session.local().reporter.last.take();
+        session.reporter.last.take();
         self.put_reply(id, |out| put_outcomes(out, &outcomes));
-        let outbox = Arc::clone(self.session.outbox());
+        let outbox = Arc::clone(self.end.session.outbox());
         // The ack of a job follows the reply, and may be committed on another shard.
-        if outcome_log.is_none() && self.session.local().linked_stake == Stake::Nothing {
+        if outcome_log.is_none() && self.end.session.local().linked_stake == Stake::Nothing {
             outbox.notice(&self.out);
             self.out.clear();
         }
@@ -237,7 +239,7 @@ impl Server {
         if outcome_log.is_none_or(|it| it.is_logged()) {
             outbox.reply(
                 &self.out,
-                Some((self.session.local().last_ticket, ConfirmLevel::Committed)),
+                Some((self.end.session.local().last_ticket, ConfirmLevel::Committed)),
             );
         } else {
             outbox.notice(&self.out);
@@ -248,8 +250,8 @@ impl Server {
     async fn call(&mut self, mut fields: Fields<'_>) -> Option<()> {
         let (id, name) = (fields.u64()?, fields.text()?);
         // The call may wait, and must not hold back earlier replies meanwhile.
-        self.session.outbox().flush_news();
-        let reply = match registry::serve(&mut self.session, name, fields.0) {
+        self.end.session.outbox().flush_news();
+        let reply = match registry::serve(&mut self.end, name, fields.0) {
             Some(served) => tokio::select! {
                 biased;
                 reply = served => Some(reply),
@@ -257,15 +259,16 @@ impl Server {
             },
             None => Some(None),
         };
-        self.session.local_mut().buffers.outcome_log = None;
+        self.end.session.local_mut().buffers.outcome_log = None;
         self.has_dropped_call |= reply.is_none();
-        if let ShardSession { shard, id, resumable: Some(resumable), .. } = self.session.local() {
+        if let ShardSession { shard, id, resumable: Some(resumable), .. } = self.end.session.local()
+        {
             let (engine, writer) = (&mut shard.lock().engine, &self.requests.window.writer);
             report_queue_use(engine, engine.connection_of(*id), resumable.first_link, writer);
         }
         if let Some(reply) = reply.filter(|_| id != 0) {
             self.put_reply(id, |out| out.extend(reply.unwrap_or_default()));
-            self.session.outbox().notice(&self.out);
+            self.end.session.outbox().notice(&self.out);
         }
         Some(())
     }
@@ -274,24 +277,27 @@ impl Server {
         let id = fields.u64()?;
         let after = match fields.u8()? {
             barrier::HANDLED => Ticket::default(),
-            barrier::COMMITTED_SOON => self.session.local_mut().settles_queued(Urgency::Soon).await,
+            barrier::COMMITTED_SOON => {
+                self.end.session.local_mut().settles_queued(Urgency::Soon).await
+            }
             _ => {
-                let logged = self.session.settles_logged().await;
-                logged.map_err(|refusal| self.session.outbox().close(refusal)).ok()?
+                let logged = self.end.session.settles_logged().await;
+                logged.map_err(|refusal| self.end.session.outbox().close(refusal)).ok()?
             }
         };
         self.out.clear();
         put_done(&mut self.out, request::BARRIER, id);
-        self.session.outbox().reply(&self.out, Some((after, ConfirmLevel::Committed)));
+        self.end.session.outbox().reply(&self.out, Some((after, ConfirmLevel::Committed)));
         Some(())
     }
 
     /// Replaces the contents of `out` with a reply and the events that accompany it.
     fn put_reply(&mut self, id: u64, write: impl FnOnce(&mut Vec<u8>)) {
-        let denial = self.session.local().reporter.last.take().and_then(|denial| encode(&denial));
+        let denial =
+            self.end.session.local().reporter.last.take().and_then(|denial| encode(&denial));
         self.out.clear();
         self.out.shrink_to(KEPT_BYTES);
-        if let Some(resumable) = &mut self.session.local_mut().resumable {
+        if let Some(resumable) = &mut self.end.session.local_mut().resumable {
             self.out.extend(std::mem::take(&mut resumable.events));
         }
         put(&mut self.out, event::REPLY, |out| {

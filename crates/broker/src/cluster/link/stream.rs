@@ -10,8 +10,7 @@ use crate::delivery::link::frame::{self, Fields, Reader, Writer, request, stream
 use crate::delivery::link::journal::LinkState;
 use crate::delivery::link::stream::{Open, TransientQueues};
 use crate::delivery::link::{Hello, decode};
-use crate::persistent::linked::LinkedClient;
-use crate::session::Session;
+use crate::persistent::link_end::LinkEnd;
 use crate::session::local::resumable::Resumable;
 use crate::shard::phase::Phase;
 use bytes::Bytes;
@@ -48,7 +47,7 @@ pub(super) struct Links {
 /// A link whose session exists, but runs no requests yet.
 pub(super) struct Attached {
     id: u64,
-    session: Session,
+    end: LinkEnd,
     window: Arc<Window>,
 }
 
@@ -82,30 +81,25 @@ impl Links {
                 return None;
             }
         };
-        session
-            .local()
-            .shard
-            .lock()
-            .engine
-            .set_id_at_home(session.local().id, hello.home.map(|it| it.1));
+        let local = session.local_mut();
+        local.shard.lock().engine.set_id_at_home(local.id, hello.home.map(|it| it.1));
         if self.transient_queues == TransientQueues::Replicated {
-            session.local().shard.lock().engine.log_transient_queues(session.local().id);
+            local.shard.lock().engine.log_transient_queues(local.id);
         }
-        let mqtt_client = Some(LinkedClient::boxed(self.broker.persistent_in(&hello.namespace)));
         let resumable = Resumable {
             home: self.home,
             link: id,
             first_link: hello.beside.unwrap_or(id),
-            mqtt_client,
             ..Resumable::default()
         };
-        session.local_mut().resumable = Some(Box::new(resumable));
-        self.sessions.insert(id, session.local().id);
-        Some(Attached { id, session, window })
+        local.resumable = Some(Box::new(resumable));
+        self.sessions.insert(id, local.id);
+        let end = LinkEnd::of_home(session, self.broker.persistent_in(&hello.namespace));
+        Some(Attached { id, end, window })
     }
 
     /// Starts the session of a link from an earlier term. `stored` is its last logged request,
-    /// and `owned` has its exclusive queues. `may_load` is as for [`Session::restore`].
+    /// and `owned` has its exclusive queues. `may_load` is as for `ShardSession::restore`.
     pub(super) async fn restore(
         &mut self,
         state: LinkState,
@@ -114,19 +108,14 @@ impl Links {
         may_load: &mut bool,
     ) -> Option<Attached> {
         let mut link = self.attach(state.id, &state.hello)?;
-        link.session.restore_mqtt_client(&state).await;
+        link.end.restore_mqtt_client(&state).await;
+        let local = link.end.session.local_mut();
         for queue in owned {
-            let _ = link
-                .session
-                .local()
-                .shard
-                .lock()
-                .engine
-                .adopt_queue(link.session.local().id, queue);
+            let _ = local.shard.lock().engine.adopt_queue(local.id, queue);
         }
-        let resumable = link.session.local_mut().resumable.as_mut()?;
+        let resumable = local.resumable.as_mut()?;
         (resumable.seen_up_to, resumable.stored) = (state.seen_up_to, stored);
-        link.session.local_mut().restore(&state, may_load).await;
+        local.restore(&state, may_load).await;
         Some(link)
     }
 
@@ -189,10 +178,10 @@ impl Links {
         self.writer.frame(stream::CLOCK, |out| out.extend(now_ms.to_le_bytes()));
     }
 
-    fn start(&mut self, Attached { id, session, window }: Attached) {
+    fn start(&mut self, Attached { id, end, window }: Attached) {
         let (sender, reader) = Reader::unbounded();
         self.requests.insert(id, sender);
-        let server = Server::new(session, Requests::new(reader, Arc::clone(&window)));
+        let server = Server::new(end, Requests::new(reader, Arc::clone(&window)));
         self.servers.push(Box::pin(async move {
             // A panic ends only this link. With tokio's budget for a task, each turn would poll all
             // ready links, but only a few could run.

@@ -6,7 +6,7 @@
 //! home continues at the next leader.
 //!
 //! - `frame.rs` has the frames, and `hello.rs` the first of them.
-//! - `call.rs` defines remote methods.
+//! - `call.rs` sends calls, and `arguments.rs` encodes them.
 //! - `events.rs` passes deliveries and notifications on to the client's outbox.
 //! - `stream.rs` carries the links of a node's home, and `journal.rs` has the state of each.
 

@@ -16,6 +16,13 @@ pub(crate) fn is_offline(engine: &Engine, queue: QueueId) -> bool {
 }
 
 impl ShardSession {
+    pub(crate) fn consumes_from(&self, to: DestinationId) -> bool {
+        let engine = &self.shard.lock().engine;
+        let route =
+            self.known.get(to.0 as usize).and_then(|it| it.resolve(engine, self.id, None).ok());
+        route.is_some_and(|route| route.queues().any(|queue| engine.consumes_from(self.id, queue)))
+    }
+
     /// Splits a destination into the recipients on this shard that can take `bytes` at once, and
     /// the queues that are full.
     pub(crate) fn split_blocked(

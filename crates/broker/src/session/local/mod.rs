@@ -64,7 +64,7 @@ pub(crate) async fn page_loaded(loaded: Notified<'_>) -> Result<(), Refusal> {
     tokio::time::timeout(PAGE_PATIENCE, loaded).await.map_err(|_| Refusal::BodyUnreadable)
 }
 
-/// What a session has on one shard. It has no links, and never asks where an operation belongs.
+/// What a session has on one shard. It has no links, so its operations stay there.
 pub(crate) struct ShardSession {
     pub(crate) shard: Arc<Shard>,
     /// Keeps the background jobs running while this session exists.

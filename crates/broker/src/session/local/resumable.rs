@@ -36,8 +36,6 @@ pub(crate) struct Resumable {
     pub(crate) subscriptions: HashMap<Tag, Description>,
     /// The frames that accompany the next reply.
     pub(crate) events: Vec<u8>,
-    /// The `LinkedClient` of `persistent/linked.rs`, which this layer cannot name.
-    pub(crate) mqtt_client: Option<Box<dyn std::any::Any + Send + Sync>>,
 }
 
 /// The type of a `Subscribed`.

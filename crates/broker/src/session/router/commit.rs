@@ -40,7 +40,7 @@ impl Call for Commit<'_> {
     type Reply = CommitReply;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -73,7 +73,7 @@ impl Call for CheckCommit<'_> {
     type Reply = CommitReply;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

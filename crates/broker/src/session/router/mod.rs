@@ -5,11 +5,12 @@
 //!
 //! - `links.rs` has the state of the links, and `ways.rs` finds the shards of a message.
 //! - `spread.rs` publishes a batch on its shards, and `output.rs` tells them about waiting jobs.
-//! - `consume.rs` subscribes and claims, and `settle.rs` acknowledges.
+//! - `consume.rs` subscribes and claims with `consume_calls.rs`, and `settle.rs` acknowledges.
 //! - `commit.rs` runs a transaction on one shard.
 
 pub(crate) mod commit;
-pub(crate) mod consume;
+mod consume;
+pub(crate) mod consume_calls;
 pub(crate) mod links;
 mod output;
 pub(crate) mod settle;
@@ -21,7 +22,7 @@ use crate::delivery::outbox::Outbox;
 use crate::delivery::partition::Boxed;
 use crate::session::call::{Call, Place};
 use crate::session::local::ShardSession;
-use consume::{BeginDeliveries, Configure};
+use consume_calls::{BeginDeliveries, Configure};
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
 use courant_storage::Ticket;
@@ -238,12 +239,20 @@ impl Router {
         })
     }
 
+    /// Sends a call that only the far end of a home's link can run.
+    pub(crate) fn send_to_leader<On: Send, C: Call<On>>(
+        &mut self,
+        call: &C,
+    ) -> Boxed<'static, Result<C::Reply, Refusal>> {
+        self.send_call(self.shard_for(call.place()), call.request())
+    }
+
     pub(crate) fn shard_for(&self, place: Place<'_>) -> u16 {
         match place {
             Place::OwnerOf(name) => self.owner(name),
             Place::Shard(shard) => shard,
             Place::Connection => self.local_shard(),
-            Place::Each => self.local.here(),
+            Place::Chosen => self.local.here(),
         }
     }
 
@@ -307,8 +316,12 @@ impl Router {
 
     /// Ends the session here and on the other shards.
     pub(crate) fn end(&mut self, ending: Ending) {
-        if ending != Ending::Close && (ending != Ending::CloseLost || self.local.has_crashed()) {
-            self.prepare_all_ends(ending);
+        match ending {
+            Ending::Close => {}
+            Ending::CloseLost if !self.local.has_crashed() => {}
+            Ending::CloseLost | Ending::Leave | Ending::Interrupted => {
+                self.prepare_all_ends(ending)
+            }
         }
         if !self.local.is_open {
             return;

@@ -29,10 +29,11 @@ impl Call for Settle<'_> {
     type Reply = Vec<Result<u32, Refusal>>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
+        // `run` applies this to each result.
         Repeat::MissingIsDone
     }
 
@@ -63,10 +64,11 @@ impl Call for Acknowledge<'_> {
     type Reply = Vec<Result<u32, Refusal>>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
+        // `run` applies this to each result.
         Repeat::MissingIsDone
     }
 

@@ -145,7 +145,7 @@ impl Router {
         links.publishes_locally || parts(known).iter().all(is_here)
     }
 
-    /// While this is set, messages and transactions go to this shard only.
+    /// While this is set, messages and transactions go to this shard only. A home uses shard 0.
     pub(crate) fn publish_locally(&mut self, is_local: bool) {
         if let Some(links) = self.role.links_mut() {
             links.publishes_locally = is_local;

@@ -18,7 +18,7 @@ impl Call for CheckAlternate {
     type Reply = Result<(), Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

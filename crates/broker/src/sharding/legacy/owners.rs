@@ -26,7 +26,7 @@ impl Call for ListListeners<'_> {
     type Reply = Vec<ShardSet>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

@@ -22,7 +22,7 @@ impl Call for AcceptForwarded {
     type Reply = Result<Vec<Arrival>, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

@@ -40,7 +40,7 @@ impl Call for PublishKeyed {
     type Reply = Result<bool, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -69,7 +69,7 @@ impl Call for PublishWithModes {
     type Reply = Result<bool, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

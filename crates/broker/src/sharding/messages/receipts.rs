@@ -279,7 +279,7 @@ impl Call<Session> for OpenReceipts<'_> {
     type Reply = Result<(u64, ByteBuf), Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -324,7 +324,7 @@ impl Call for PublishRows<'_> {
     type Reply = Result<Vec<Stored>, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -355,7 +355,7 @@ impl Call<Session> for ClearReceipts<'_> {
     type Reply = Result<(), Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

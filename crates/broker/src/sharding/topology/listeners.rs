@@ -108,7 +108,7 @@ impl Call for AddTopicListener {
     type Reply = Result<(), Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -132,7 +132,7 @@ impl Call for DropCopy<'_> {
     type Reply = Result<bool, Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {

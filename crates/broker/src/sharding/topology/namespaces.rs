@@ -300,7 +300,7 @@ impl Call for DeclareNamespace<'_> {
     type Reply = Result<(), Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -420,7 +420,7 @@ impl Call for CopyPolicies {
     type Reply = Result<(), Refusal>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
@@ -470,7 +470,7 @@ impl Call for ListPolicyDigests<'_> {
     type Reply = Vec<(Name, u64)>;
 
     fn place(&self) -> Place<'_> {
-        Place::Each
+        Place::Chosen
     }
 
     fn repeat(&self) -> Repeat {
