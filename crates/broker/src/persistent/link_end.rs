@@ -5,10 +5,7 @@
 
 use super::linked::{Adapter, ClientCounts, LeftWill};
 use super::replay::Step;
-use super::{
-    ClientIdGuard, ClientState, Persistent, ReplayStart, Retain,
-    StoredWill, WillId,
-};
+use super::{ClientIdGuard, ClientState, Persistent, ReplayStart, Retain, StoredWill, WillId};
 use crate::delivery::link::frame::event;
 use crate::delivery::link::journal::LinkState;
 use crate::delivery::link::{Hello, decode, encode};

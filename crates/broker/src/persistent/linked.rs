@@ -6,8 +6,7 @@ use super::link_end::{
 };
 use super::session::expires_ms;
 use super::{
-    ClientIdGuard, ClientState, Persistent, Reconnect, Retain, SessionTotals,
-    StoredWill, WillId,
+    ClientIdGuard, ClientState, Persistent, Reconnect, Retain, SessionTotals, StoredWill, WillId,
 };
 use crate::delivery::link::frame::Fields;
 use crate::error::Refused;

@@ -145,7 +145,7 @@ mod tests {
         let mut client = broker.session("client").expect("a session");
         client.declare_queue("before", QueueOptions::default()).await.expect("declared");
         {
-            let shard = &client.session().shard;
+            let shard = &client.session().local().shard;
             let mut state = shard.lock();
             let meta = shard.meta(Form { kind: 0x7f, ..Form::PLAIN }, state.engine.number());
             let append = &mut |open: &mut courant_storage::OpenBatch| {

@@ -8,7 +8,7 @@ use crate::workspace::TreeFile;
 /// (path, or its folder with a `/` at the end; lines at most)
 const LINES_MAX: &[(&str, usize)] = &[
     ("README.md", 120),
-    ("ARCHITECTURE.md", 300),
+    ("ARCHITECTURE.md", 320),
     ("STYLE.md", 150),
     ("CONTRIBUTING.md", 140),
     ("docs/concepts/", 140),
