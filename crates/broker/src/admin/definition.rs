@@ -25,8 +25,9 @@ impl Session {
     /// Lists the policies by name, and then the operator policies. This needs the inspect
     /// permission for every name in the namespace.
     pub fn policies(&self) -> Result<Vec<Arc<PolicyRule>>, Refused> {
-        let listed = self.local().shard.lock().engine.list_policies(self.local().id);
-        listed.map_err(|refusal| self.local().explained(refusal, "policies"))
+        let local = self.local();
+        let listed = local.shard.lock().engine.list_policies(local.id);
+        listed.map_err(|refusal| local.explained(refusal, "policies"))
     }
 
     /// Returns one page of [`Self::policies`]. Like every list, it omits what the user may not

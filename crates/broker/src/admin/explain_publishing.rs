@@ -28,11 +28,12 @@ pub(crate) struct Reach {
 impl Session {
     /// Describes what would happen to a message published to `to`.
     pub fn explain_publishing(&self, to: Destination<'_>) -> Result<Vec<Finding>, Refusal> {
-        match self.local().reach_of(to) {
+        let local = self.local();
+        match local.reach_of(to) {
             Err(Refusal::NotAllowed) => Ok(vec![denied(to)]),
             reach => {
-                let notes = self.local().local_component_notes(to.name());
-                Ok(self.local().explain_reach(to, &[reach?], notes))
+                let notes = local.local_component_notes(to.name());
+                Ok(local.explain_reach(to, &[reach?], notes))
             }
         }
     }

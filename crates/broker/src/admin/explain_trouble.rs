@@ -19,15 +19,8 @@ impl Session {
     pub(super) async fn explain_broker(&mut self) -> Result<Vec<Finding>, Refused> {
         let (overview, _) = self.merged_overview(SortBy::Name, 0).await?.value;
         let (sees_all, mut all) = (self.view()?.sees_all(), Vec::new());
-        for problem in self
-            .local()
-            .shard
-            .cluster_problems
-            .get()
-            .filter(|_| sees_all)
-            .iter()
-            .flat_map(|it| it())
-        {
+        let problems = self.local().shard.cluster_problems.get().filter(|_| sees_all);
+        for problem in problems.iter().flat_map(|it| it()) {
             all.push(Finding::new(format!("Cluster: {problem}."), "courant cluster status"));
         }
         all.extend(overview.problems.iter().map(|it| Finding::new(format!("Broker: {it}."), "")));

@@ -157,11 +157,8 @@ impl DeliveryLog {
     /// Sets the session's prefetch, as [`Session::set_credit`] does.
     pub fn set_prefetch(&self, messages: u32) {
         let Appender { shard, session, link, .. } = &self.appender;
-        link.as_ref().inspect(|it| {
-            it.configure(
-                &Configure { credit: (Some(messages), None), counts_every_return: false }.request(),
-            )
-        });
+        let call = Configure { credit: (Some(messages), None), counts_every_return: false };
+        link.as_ref().inspect(|it| it.configure(&call.request()));
         let _ = shard.update(|state| state.engine.set_credit(*session, Some(messages), None));
     }
 

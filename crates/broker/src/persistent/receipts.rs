@@ -72,12 +72,8 @@ impl Receipts {
         let writer = self.writer.session();
         let body = writer.local().record_body(&self.queue, &Properties::NONE, receipt);
         size_of_message(0, body.len()).map_err(rejected)?;
-        let route = writer
-            .local()
-            .shard
-            .lock()
-            .engine
-            .resolve(writer.local().id, Publish::Queue(&self.queue));
+        let local = writer.local();
+        let route = local.shard.lock().engine.resolve(local.id, Publish::Queue(&self.queue));
         let record = Arc::new((route.map_err(rejected)?, body));
         session.local_mut().publish_with(batch, With::Record(record)).await
     }

@@ -215,15 +215,10 @@ impl Appender {
 impl Session {
     /// Returns an object that appends records on behalf of this session.
     pub(super) fn appender(&self) -> Appender {
-        let (shard, outbox) = (Arc::clone(&self.local().shard), Arc::clone(&self.local().outbox));
+        let local = self.local();
+        let (shard, outbox) = (Arc::clone(&local.shard), Arc::clone(&local.outbox));
         let link = self.router.link_of_home().cloned();
-        Appender {
-            shard,
-            session: self.local().id,
-            outbox,
-            link,
-            urgency: self.local().buffers.urgency(),
-        }
+        Appender { shard, session: local.id, outbox, link, urgency: local.buffers.urgency() }
     }
 
     /// Appends a record. It is on disk once [`Session::published`] returns. This fails with

@@ -71,13 +71,15 @@ impl Session {
     /// Grants the session all permissions on the queue `name` and on queues that start with
     /// `name/`. These queues belong to its client, regardless of the user's other permissions.
     pub fn grant_prefix(&mut self, name: &str) {
-        self.local().shard.lock().engine.grant_prefix(self.local().id, name);
+        let local = self.local();
+        local.shard.lock().engine.grant_prefix(local.id, name);
     }
 
     /// Lets the session do anything with the queues that have exactly these names, regardless of
     /// its user's permissions. This replaces the names of an earlier call.
     pub fn grant_queues(&mut self, names: &[&str]) {
-        self.local().shard.lock().engine.grant_queues(self.local().id, names);
+        let local = self.local();
+        local.shard.lock().engine.grant_queues(local.id, names);
     }
 
     /// Returns a description of the quota that the namespace has exhausted, if any.
@@ -123,8 +125,9 @@ impl Session {
     /// The total consists of uncommitted messages, data buffered for the client, and `carried`, the
     /// bytes that the adapter has read but not yet processed.
     pub fn enforce_memory_limit(&mut self, carried: usize) -> bool {
-        let more = self.local().flight.bytes().saturating_add(carried);
-        self.local().shard.enforce_memory_limit(&self.local().outbox, more)
+        let local = self.local();
+        let more = local.flight.bytes().saturating_add(carried);
+        local.shard.enforce_memory_limit(&local.outbox, more)
     }
 
     /// Counts this connection as closed for inactivity.
@@ -151,14 +154,11 @@ impl Session {
 
     /// Continues with the principal of a new login of the same user.
     pub fn renew(&self, new: &Arc<Principal>) -> Result<(), Refusal> {
-        self.local().shard.authenticator().between_changes(|| {
+        let local = self.local();
+        local.shard.authenticator().between_changes(|| {
             let before = Some(self.principal()?).filter(|it| it.name == new.name);
             let before = before.ok_or(Refusal::BadCredentials)?;
-            self.local().shard.update_session(
-                self.local().id,
-                [&before, new],
-                &mut Revoked::default(),
-            );
+            local.shard.update_session(local.id, [&before, new], &mut Revoked::default());
             Ok(())
         })
     }

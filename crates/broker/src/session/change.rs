@@ -55,7 +55,8 @@ impl Session {
             // A built-in exchange is created on first use.
             Err(Refusal::NoSuchExchange) => Box::pin(self.change(request)).await,
             started => started.map(|ticket| {
-                self.local_mut().last_ticket = ticket.unwrap_or(self.local().last_ticket)
+                let local = self.local_mut();
+                local.last_ticket = ticket.unwrap_or(local.last_ticket);
             }),
         }
     }
@@ -63,9 +64,10 @@ impl Session {
     /// Syncs the session's changes and records, and waits until they have taken effect.
     #[doc(hidden)]
     pub async fn finish_changes(&self) -> Result<(), Refusal> {
+        let local = self.local();
         if self.published().now_or_never().is_none() {
             // If the WAL rejects this, its timer starts the sync.
-            let _ = self.local().shard.log_settles(&mut self.local().shard.lock(), Urgency::Now);
+            let _ = local.shard.log_settles(&mut local.shard.lock(), Urgency::Now);
         }
         self.published().await
     }

@@ -6,14 +6,8 @@ use courant_engine::partition::ShardSet;
 
 /// Returns the listeners of an exchange that the session's shard has recorded.
 pub fn listeners(session: &Session, exchange: &str) -> Vec<u16> {
-    session
-        .local()
-        .shard
-        .lock()
-        .engine
-        .recorded_listeners(session.local().id, exchange)
-        .iter()
-        .collect()
+    let local = session.local();
+    local.shard.lock().engine.recorded_listeners(local.id, exchange).iter().collect()
 }
 
 /// Adds or removes listeners of an exchange, without telling those shards.

@@ -6,6 +6,7 @@ use super::lists::{PartRequest, SentPart};
 use super::usage::LinkUsage;
 use crate::admin::list::Item;
 use crate::admin::overview::{Find, FoundQueue, History, SortBy};
+use crate::jobs::sample::Row;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use courant_engine::{Refusal, SessionId};
@@ -175,7 +176,7 @@ impl Call for CountOutcomes {
     }
 
     async fn run(self, session: &mut ShardSession) -> Self::Reply {
-        Ok(session.view()?.rows().map(|row| row.recent()).fold([0; 3], |sums, it| {
+        Ok(session.view()?.rows().map(Row::recent).fold([0; 3], |sums, it| {
             let counts = [it.acked, it.failed, it.redelivered];
             std::array::from_fn(|at| sums[at] + counts[at] * 60_000 / it.ms.max(1))
         }))

@@ -57,15 +57,8 @@ impl Server {
             ending = self.run() => ending,
         };
         outbox.flush();
-        let principal = self
-            .end
-            .session
-            .local()
-            .shard
-            .lock()
-            .engine
-            .principal_of(self.end.session.local().id)
-            .map(|it| it.0);
+        let local = self.end.session.local();
+        let principal = local.shard.lock().engine.principal_of(local.id).map(|it| it.0);
         let is_outage = ending.map_or(outbox.refusal().is_none(), |it| it == Ending::Interrupted);
         match ending {
             Some(Ending::CloseLost) => self.end.session.close_lost(),

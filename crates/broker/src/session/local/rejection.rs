@@ -88,4 +88,14 @@ impl ShardSession {
             }
         }
     }
+
+    /// Finds the permission that another shard has missed, and has already reported.
+    #[cold]
+    pub(crate) fn recall_denial(&mut self, to: DestinationId) {
+        let Some(known) = self.known.get_mut(to.0 as usize) else { return };
+        known.refresh(&self.shard.lock().engine, self.id);
+        if let Some(denial) = known.denial.as_deref() {
+            self.reporter.last.set(Denial { is_reported: true, ..denial.clone() });
+        }
+    }
 }

@@ -75,7 +75,9 @@ impl Call for Acknowledge<'_> {
     async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { handles } = self;
         let mut results = session.acknowledge_all(Fields(handles));
-        results.iter_mut().for_each(|result| *result = session.unless_repeated(*result));
+        for result in &mut results {
+            *result = session.unless_repeated(*result);
+        }
         while results.pop_if(|it| *it == Ok(1)).is_some() {}
         results
     }

@@ -14,15 +14,14 @@ use super::links::{Entry, Links, Spread};
 use crate::delivery::joint::Part;
 use crate::delivery::link::Stake;
 use crate::delivery::link::frame::{Fields, request};
-use crate::session::local::ShardSession;
 use crate::session::local::backpressure::FULL_QUEUE_WAIT;
 use crate::session::local::batch::{put_messages, read_outcome};
-use crate::session::local::publish::{Backpressure, DestinationId, Outgoing, Published};
+use crate::session::local::publish::{Backpressure, Outgoing, Published};
 use crate::session::local::publish_mode::PartialDelivery;
 use crate::session::local::way::{Outcome, Share, Wait};
 use crate::shard::routing::WAIT_MAX;
 use courant_engine::partition::ShardSet;
-use courant_engine::{Denial, MessageId, Refusal};
+use courant_engine::{MessageId, Refusal};
 use courant_storage::{Ticket, crc32c_seeded};
 use tokio::time::{Instant, timeout_at};
 
@@ -415,17 +414,5 @@ impl Router {
             return Box::pin(self.room_linked()).await;
         }
         self.local.room_here().await;
-    }
-}
-
-impl ShardSession {
-    /// Finds the permission that another shard has missed, and has already reported.
-    #[cold]
-    pub(crate) fn recall_denial(&mut self, to: DestinationId) {
-        let Some(known) = self.known.get_mut(to.0 as usize) else { return };
-        known.refresh(&self.shard.lock().engine, self.id);
-        if let Some(denial) = known.denial.as_deref() {
-            self.reporter.last.set(Denial { is_reported: true, ..denial.clone() });
-        }
     }
 }

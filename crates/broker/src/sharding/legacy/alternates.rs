@@ -40,13 +40,9 @@ impl Session {
         if !self.is_sharded() || self.is_at_home() || rule.alternate.is_none() {
             return Ok(());
         }
-        let admitted = self
-            .local()
-            .shard
-            .lock()
-            .engine
-            .admit_policy(self.local().id, &Arc::new(rule.clone()))
-            .err();
+        let local = self.local();
+        let admitted =
+            local.shard.lock().engine.admit_policy(local.id, &Arc::new(rule.clone())).err();
         if admitted == Some(Refusal::NotAllowed) {
             return Err(Refusal::NotAllowed);
         }

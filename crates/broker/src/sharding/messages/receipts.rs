@@ -300,12 +300,8 @@ impl Call<Session> for OpenReceipts<'_> {
         // A receipt from before shards were added has another format, and any length.
         let receipts = session.read_receipts(queue).await?;
         let rows: Vec<_> = receipts.iter().flat_map(|it| it.as_chunks::<16>().0.concat()).collect();
-        let route = session
-            .local()
-            .shard
-            .lock()
-            .engine
-            .resolve(session.local().id, Publish::Queue(queue))?;
+        let local = session.local();
+        let route = local.shard.lock().engine.resolve(local.id, Publish::Queue(queue))?;
         relays.insert(queue.to_owned(), (token, route));
         Ok((token, ByteBuf::from(rows)))
     }

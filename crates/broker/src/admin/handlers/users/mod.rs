@@ -99,6 +99,7 @@ pub(super) fn session_of_owner(
     owner: &str,
     request: &Request,
 ) -> Result<Session, Refused> {
+    let local = session.local();
     permit(session, "choose an owner")?;
     if !matches!(
         request,
@@ -106,16 +107,10 @@ pub(super) fn session_of_owner(
     ) {
         return Err(Refused::bad_option("only a schedule or a push subscription has an owner"));
     }
-    let principal = session.local().shard.authenticator().directory().principal(owner);
+    let principal = local.shard.authenticator().directory().principal(owner);
     let principal = principal.ok_or_else(|| {
         let mut error = Refused::about(Refusal::NoSuchUser, owner);
-        if session
-            .local()
-            .shard
-            .authenticator()
-            .directory()
-            .user(owner)
-            .is_some_and(|it| it.record.disabled)
+        if local.shard.authenticator().directory().user(owner).is_some_and(|it| it.record.disabled)
         {
             error.sentence =
                 format!("user {owner:?} is disabled. Choose another owner, or enable the user");
@@ -123,8 +118,8 @@ pub(super) fn session_of_owner(
         error
     })?;
     // The request's own entry names the owner as its user.
-    session.local().reporter.audit("delegate", format!("{USER}{owner}")).end(Ok(()))?;
-    Ok(session.local().detached_as(Some(principal.of_client(&session.local().outbox.client.id)))?)
+    local.reporter.audit("delegate", format!("{USER}{owner}")).end(Ok(()))?;
+    Ok(local.detached_as(Some(principal.of_client(&local.outbox.client.id)))?)
 }
 
 /// Returns the actions and the objects of a changed entry, for the audit log.
