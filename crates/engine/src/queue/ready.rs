@@ -48,6 +48,17 @@ struct Key {
     waiting: BinaryHeap<Reverse<Position>>,
 }
 
+impl Key {
+    /// Gives the key to a restored delivery that is still unacked. If all have been requeued, the
+    /// oldest gets it.
+    fn choose_holder(&mut self, is_unacked: impl Fn(Position) -> bool) {
+        self.restored.extend(self.holder);
+        let oldest = self.restored.iter().min().copied();
+        self.restored.retain(|it| is_unacked(*it));
+        self.holder = self.restored.pop().or(oldest);
+    }
+}
+
 /// Messages that are not due yet, by their due times, with their sizes.
 #[derive(Debug, Default)]
 pub(crate) struct Delayed {
@@ -189,15 +200,13 @@ impl Ready {
     }
 
     /// Returns true if somebody else works on a key. Then the message waits for it.
-    pub(crate) fn has_to_wait(&mut self, key: u64, position: Position) -> bool {
+    pub(crate) fn has_to_wait(&mut self, key: u64, position: Position, chunks: &Chunks) -> bool {
         let Some(there) = self.keys.get_mut(&key) else { return false };
-        // A restored delivery that has been requeued waits for the others.
-        if there.holder == Some(position) && !there.restored.is_empty() {
-            there.holder = there.restored.pop();
+        if !there.restored.is_empty() {
+            there.choose_holder(|it| matches!(chunks.free_at(it), Next::None));
         }
         let is_busy = there.holder.is_some_and(|holder| holder != position);
         if is_busy {
-            there.restored.retain(|it| *it != position);
             there.waiting.push(Reverse(position));
         }
         is_busy
@@ -264,16 +273,16 @@ fn choose(
 
 #[cfg(test)]
 mod tests {
-    use super::{Position, Ready};
+    use super::{Key, Position};
 
     #[test]
-    fn a_requeued_delivery_waits_for_another_restored_one_with_its_key() {
-        for (requeued, unacked) in [(1, 2), (2, 1)] {
-            let mut ready = Ready::default();
-            ready.restore_key(7, Position(1));
-            ready.restore_key(7, Position(2));
-            assert!(ready.has_to_wait(7, Position(requeued)));
-            assert_eq!(ready.holder(7), Some(Position(unacked)));
+    fn a_key_goes_to_an_unacked_restored_delivery_or_else_to_the_oldest() {
+        for (unacked, holder) in [(Some(1), 1), (Some(2), 2), (None, 1)] {
+            for [first, second] in [[1, 2], [2, 1]].map(|it| it.map(Position)) {
+                let mut key = Key { holder: Some(first), restored: vec![second], ..Key::default() };
+                key.choose_holder(|it| Some(it.0) == unacked);
+                assert_eq!((key.holder, key.restored.len()), (Some(Position(holder)), 0));
+            }
         }
     }
 }

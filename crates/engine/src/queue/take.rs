@@ -55,7 +55,10 @@ impl Queue {
         }
         let key = if self.keeps_key_order() { has.key } else { 0 };
         let not_before_ms = has.not_before_ms.max(past.not_before_ms);
-        if key != 0 && past.not_before_ms > now_ms && self.ready.has_to_wait(key, entry.position) {
+        if key != 0
+            && past.not_before_ms > now_ms
+            && self.ready.has_to_wait(key, entry.position, &self.stored.chunks)
+        {
             // After a restart, an earlier message can hold the key of a retry, which must not lose
             // its turn.
             self.ready.pass(rank);
@@ -71,7 +74,7 @@ impl Queue {
             }
             return false;
         }
-        if key != 0 && self.ready.has_to_wait(key, entry.position) {
+        if key != 0 && self.ready.has_to_wait(key, entry.position, &self.stored.chunks) {
             self.ready.pass(rank);
             return false;
         }

@@ -178,7 +178,7 @@ impl Ledger {
         };
         for earlier in self.jobs.iter().take_while(|it| it.job.name != *name).filter(is_ahead) {
             if key.is_some() && earlier.option("ordering") == key {
-                self.check_key_order(script, earlier, history);
+                self.check_key_order(world, script, earlier, history);
             }
             let Some(other) =
                 earlier.attempts.first().filter(|it| it.connection == first.connection)
@@ -227,7 +227,7 @@ impl Ledger {
     }
 
     /// A job is not delivered while an earlier one with its key is in the queue.
-    fn check_key_order(&self, script: &Script, earlier: &History, later: &History) {
+    fn check_key_order(&self, world: &World, script: &Script, earlier: &History, later: &History) {
         trace::reach(Feature::OrderingKeys);
         let Some(first) = later.attempts.iter().find(|it| !self.is_broken(it)) else {
             return;
@@ -241,8 +241,12 @@ impl Ledger {
             .iter()
             .any(|it| it.delivery.at_ms > first.delivery.at_ms && !self.is_broken(it));
         // An ack frees the key before it is committed, and can then be lost with its node.
-        let is_lost_ack =
-            |it: &Attempt| is_done(it) && it.response == Response::Acked && self.is_broken(it);
+        let is_lost_ack = |it: &Attempt| {
+            is_done(it)
+                && it.response == Response::Acked
+                && self.is_broken(it)
+                && world.incidents.has_any_since(it.responded_at_ms, FaultKind::ends_brokers)
+        };
         if !may_be_gone && !earlier.attempts.iter().any(is_done)
             || comes_again && !earlier.may_be_canceled && !earlier.attempts.iter().any(is_lost_ack)
         {
