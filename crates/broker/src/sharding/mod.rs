@@ -3,7 +3,7 @@
 //! | Entry | Subject |
 //! | --- | --- |
 //! | `topology/` | Declarations and bindings across shards, and the routing table |
-//! | `messages/` | The messages that must reach several shards exactly once |
+//! | `messages/` | Messages and transactions that concern several shards |
 //! | `growth.rs` | The broker's part in adding shards |
 //! | `legacy/` | Routing while a node runs 0.3.0 |
 //!

@@ -87,7 +87,7 @@ impl Repeats {
 /// The start of an encoded `Err`.
 const ERROR_PREFIX: &[u8] = b"\x81\xa3Err";
 
-/// The name and the arguments of a remote method that returns `R`.
+/// The name and the arguments of a call that returns `R`.
 pub(crate) struct Request<R> {
     pub(crate) name: &'static str,
     /// `None` if the arguments cannot be encoded.

@@ -6,7 +6,7 @@ use super::sample::samples;
 use serde::de::{Error as _, Visitor, value};
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// A remote method, or a value that is sent outside of calls.
+/// A call, or a value that is sent outside of calls.
 pub(crate) struct Signature {
     pub(crate) name: &'static str,
     /// Only their names show that two arguments of the same type have been swapped.

@@ -4,7 +4,7 @@
 //! that shard has deleted its copy, and only when a change requires it. The listeners of
 //! `amq.topic` are never removed.
 //!
-//! The remote methods check no permission, because shards call them over their own links.
+//! These calls check no permission, because shards call them over their own links.
 
 use crate::delivery::link::{Reply, Request};
 use crate::delivery::partition::Boxed;

@@ -1,7 +1,7 @@
 //! The topology of several shards. A binding is stored with its destination, and shard 0 has a
 //! routing table of all bindings and exchanges.
 //!
-//! - `change.rs` sends a change to the shard that owns its name.
+//! - `change.rs` makes a change on the shard that owns its name.
 //! - `copies.rs` binds to an exchange of another shard, and `listeners.rs` tracks the shards that
 //!   have done so.
 //! - `table.rs` keeps the routing table and its copies current. `shard/routing.rs` has their state.
