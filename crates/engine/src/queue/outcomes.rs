@@ -60,6 +60,9 @@ impl Queue {
         self.oldest = self.oldest.min(position);
         let has = self.conditions_of(position);
         let rank = Rank::new(has.priority, position);
+        if has.key != 0 {
+            self.ready.note_requeued(has.key, position);
+        }
         if delay_ms == 0 {
             self.ready.back.insert(rank);
         } else {

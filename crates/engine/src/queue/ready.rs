@@ -43,20 +43,10 @@ impl Rank {
 struct Key {
     /// The message that is being handled, or waits for its retry.
     holder: Option<Position>,
-    /// The further deliveries of an earlier leader. Each holds the key in turn.
+    /// The deliveries of an earlier leader that follow the holder, the newest first. Each becomes
+    /// the holder in turn, and the holder waits while any of them is unacked.
     restored: Vec<Position>,
     waiting: BinaryHeap<Reverse<Position>>,
-}
-
-impl Key {
-    /// Gives the key to a restored delivery that is still unacked. If all have been requeued, the
-    /// oldest gets it.
-    fn choose_holder(&mut self, is_unacked: impl Fn(Position) -> bool) {
-        self.restored.extend(self.holder);
-        let oldest = self.restored.iter().min().copied();
-        self.restored.retain(|it| is_unacked(*it));
-        self.holder = self.restored.pop().or(oldest);
-    }
 }
 
 /// Messages that are not due yet, by their due times, with their sizes.
@@ -202,10 +192,9 @@ impl Ready {
     /// Returns true if somebody else works on a key. Then the message waits for it.
     pub(crate) fn has_to_wait(&mut self, key: u64, position: Position, chunks: &Chunks) -> bool {
         let Some(there) = self.keys.get_mut(&key) else { return false };
-        if !there.restored.is_empty() {
-            there.choose_holder(|it| matches!(chunks.free_at(it), Next::None));
-        }
-        let is_busy = there.holder.is_some_and(|holder| holder != position);
+        let is_taken = |it: &Position| matches!(chunks.free_at(*it), Next::None);
+        let is_busy = there.holder.is_some_and(|holder| holder != position)
+            || there.restored.iter().any(is_taken);
         if is_busy {
             there.waiting.push(Reverse(position));
         }
@@ -221,8 +210,17 @@ impl Ready {
     /// acks were not committed, and the key is then held until all of them have left.
     pub(crate) fn restore_key(&mut self, key: u64, position: Position) {
         let there = self.keys.entry(key).or_default();
-        if *there.holder.get_or_insert(position) != position {
-            there.restored.push(position);
+        there.restored.extend(there.holder.filter(|it| *it != position));
+        let index = there.restored.partition_point(|it| *it > position);
+        there.restored.insert(index, position);
+        there.holder = there.restored.pop();
+    }
+
+    /// Lets the holder of a key try again, if it has waited for this requeued message.
+    pub(crate) fn note_requeued(&mut self, key: u64, position: Position) {
+        let there = self.keys.get(&key).filter(|it| it.restored.contains(&position));
+        if let Some(holder) = there.and_then(|it| it.holder) {
+            self.back.insert(Rank::new(0, holder));
         }
     }
 
@@ -235,12 +233,16 @@ impl Ready {
     pub(crate) fn release_key(&mut self, key: u64, position: Position, chunks: &Chunks) -> bool {
         let Some(there) = self.keys.get_mut(&key) else { return false };
         if there.holder.is_some_and(|holder| holder != position) {
-            there.restored.retain(|it| *it != position);
-            return false;
+            let Some(index) = there.restored.iter().position(|it| *it == position) else {
+                return false;
+            };
+            there.restored.remove(index);
+        } else {
+            there.holder = there.restored.pop();
         }
-        there.holder = there.restored.pop();
-        if there.holder.is_some() {
-            return false;
+        if let Some(holder) = there.holder {
+            self.back.insert(Rank::new(0, holder));
+            return true;
         }
         while let Some(Reverse(next)) = there.waiting.pop() {
             if !matches!(chunks.free_at(next), Next::None) {
@@ -268,21 +270,5 @@ fn choose(
         }
         Next::Cold(absent) if is_first(Rank::new(priority, absent.position)) => Err(absent.page),
         _ => Ok(back),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Key, Position};
-
-    #[test]
-    fn a_key_goes_to_an_unacked_restored_delivery_or_else_to_the_oldest() {
-        for (unacked, holder) in [(Some(1), 1), (Some(2), 2), (None, 1)] {
-            for [first, second] in [[1, 2], [2, 1]].map(|it| it.map(Position)) {
-                let mut key = Key { holder: Some(first), restored: vec![second], ..Key::default() };
-                key.choose_holder(|it| Some(it.0) == unacked);
-                assert_eq!((key.holder, key.restored.len()), (Some(Position(holder)), 0));
-            }
-        }
     }
 }

@@ -15,6 +15,7 @@ mod log;
 mod looking;
 mod model;
 mod pushes;
+mod restored_keys;
 mod roots;
 mod routing;
 mod snapshot;
