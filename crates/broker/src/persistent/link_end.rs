@@ -28,7 +28,8 @@ use std::time::Duration;
 /// How long a call waits for the MQTT adapter of a new leader.
 const ADAPTER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// All that a leader has for one link. The session is dropped first, while the client ID is held.
+/// All that a leader has for one link. The session is the first field, so that it is dropped while
+/// the client ID is still held.
 pub(crate) struct LinkEnd {
     pub(crate) session: Session,
     /// `None` for the link of a shard.
