@@ -60,14 +60,13 @@ impl Queue {
         self.oldest = self.oldest.min(position);
         let has = self.conditions_of(position);
         let rank = Rank::new(has.priority, position);
-        if has.key != 0 {
-            self.ready.note_requeued(has.key, position);
-        }
+        let keeps_key =
+            has.key != 0 && !self.ready.give_way(has.key, position, &self.stored.chunks);
         if delay_ms == 0 {
             self.ready.back.insert(rank);
         } else {
             // With fair share, a message holds its key only from its first delayed retry on.
-            if has.key != 0 && self.keeps_key_order() {
+            if keeps_key && self.keeps_key_order() {
                 self.ready.hold_key(has.key, position);
             }
             self.ready.delayed.insert((not_before_ms, rank), taken.size);

@@ -41,11 +41,10 @@ impl Rank {
 /// An ordering key that somebody works on, or waits for.
 #[derive(Debug, Default)]
 struct Key {
-    /// The message that is being handled, or waits for its retry.
+    /// The message that is unacked, waits for its retry, or is next.
     holder: Option<Position>,
-    /// The deliveries of an earlier leader that follow the holder, the newest first. Each becomes
-    /// the holder in turn, and the holder waits while any of them is unacked.
-    restored: Vec<Position>,
+    /// The other unacked messages with this key. `None` unless the key has been shared.
+    sharers: Option<Vec<Position>>,
     waiting: BinaryHeap<Reverse<Position>>,
 }
 
@@ -189,12 +188,10 @@ impl Ready {
         has_any
     }
 
-    /// Returns true if somebody else works on a key. Then the message waits for it.
-    pub(crate) fn has_to_wait(&mut self, key: u64, position: Position, chunks: &Chunks) -> bool {
+    /// Returns true if another message holds a key. This one then waits for it.
+    pub(crate) fn has_to_wait(&mut self, key: u64, position: Position) -> bool {
         let Some(there) = self.keys.get_mut(&key) else { return false };
-        let is_taken = |it: &Position| matches!(chunks.free_at(*it), Next::None);
-        let is_busy = there.holder.is_some_and(|holder| holder != position)
-            || there.restored.iter().any(is_taken);
+        let is_busy = there.holder.is_some_and(|holder| holder != position);
         if is_busy {
             there.waiting.push(Reverse(position));
         }
@@ -206,22 +203,23 @@ impl Ready {
         self.keys.entry(key).or_default().holder.get_or_insert(position);
     }
 
-    /// Like [`Self::hold_key`], for a delivery of an earlier leader. There can be several if their
-    /// acks were not committed, and the key is then held until all of them have left.
-    pub(crate) fn restore_key(&mut self, key: u64, position: Position) {
+    /// Like [`Self::hold_key`], but shares the key if another message holds it. A new leader
+    /// restores several deliveries with one key if their acks were not committed.
+    pub(crate) fn share_key(&mut self, key: u64, position: Position) {
         let there = self.keys.entry(key).or_default();
-        there.restored.extend(there.holder.filter(|it| *it != position));
-        let index = there.restored.partition_point(|it| *it > position);
-        there.restored.insert(index, position);
-        there.holder = there.restored.pop();
+        if *there.holder.get_or_insert(position) != position {
+            there.sharers.get_or_insert_default().push(position);
+        }
     }
 
-    /// Lets the holder of a key try again, if it has waited for this requeued message.
-    pub(crate) fn note_requeued(&mut self, key: u64, position: Position) {
-        let there = self.keys.get(&key).filter(|it| it.restored.contains(&position));
-        if let Some(holder) = there.and_then(|it| it.holder) {
-            self.back.insert(Rank::new(0, holder));
-        }
+    /// Makes a requeued message wait for its key, if that has been shared. The oldest message then
+    /// gets the key once none is unacked. Returns false if the key has not been shared.
+    pub(crate) fn give_way(&mut self, key: u64, position: Position, chunks: &Chunks) -> bool {
+        let shared = self.keys.get_mut(&key).filter(|it| it.sharers.is_some());
+        let Some(there) = shared else { return false };
+        there.waiting.push(Reverse(position));
+        self.release_key(key, position, chunks);
+        true
     }
 
     /// Who holds a key.
@@ -229,23 +227,21 @@ impl Ready {
         self.keys.get(&key)?.holder
     }
 
-    /// A message with a key left: the next one may go. Returns true if there is one.
+    /// Ends a message's hold on its key. Returns true if that lets a waiting message go.
     pub(crate) fn release_key(&mut self, key: u64, position: Position, chunks: &Chunks) -> bool {
         let Some(there) = self.keys.get_mut(&key) else { return false };
         if there.holder.is_some_and(|holder| holder != position) {
-            let Some(index) = there.restored.iter().position(|it| *it == position) else {
-                return false;
-            };
-            there.restored.remove(index);
-        } else {
-            there.holder = there.restored.pop();
+            there.sharers.iter_mut().for_each(|all| all.retain(|it| *it != position));
+            return false;
         }
-        if let Some(holder) = there.holder {
-            self.back.insert(Rank::new(0, holder));
-            return true;
+        there.holder = there.sharers.as_mut().and_then(Vec::pop);
+        if there.holder.is_some() {
+            return false;
         }
+        there.sharers = None;
         while let Some(Reverse(next)) = there.waiting.pop() {
             if !matches!(chunks.free_at(next), Next::None) {
+                there.holder = Some(next);
                 self.back.insert(Rank::new(0, next));
                 return true;
             }

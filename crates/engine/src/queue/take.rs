@@ -55,10 +55,7 @@ impl Queue {
         }
         let key = if self.keeps_key_order() { has.key } else { 0 };
         let not_before_ms = has.not_before_ms.max(past.not_before_ms);
-        if key != 0
-            && past.not_before_ms > now_ms
-            && self.ready.has_to_wait(key, entry.position, &self.stored.chunks)
-        {
+        if key != 0 && past.not_before_ms > now_ms && self.ready.has_to_wait(key, entry.position) {
             // After a restart, an earlier message can hold the key of a retry, which must not lose
             // its turn.
             self.ready.pass(rank);
@@ -74,7 +71,7 @@ impl Queue {
             }
             return false;
         }
-        if key != 0 && self.ready.has_to_wait(key, entry.position, &self.stored.chunks) {
+        if key != 0 && self.ready.has_to_wait(key, entry.position) {
             self.ready.pass(rank);
             return false;
         }
@@ -138,8 +135,9 @@ impl Queue {
         }
         if let Some(fair) = &mut self.fair {
             fair.reopen(has.key);
-        } else if has.key != 0 {
-            self.ready.restore_key(has.key, position);
+        }
+        if has.key != 0 && self.keeps_key_order() {
+            self.ready.share_key(has.key, position);
         }
         let attempts = Attempts { deliveries: attempt.saturating_sub(1), ..past.attempts };
         Some(Taken { seq, position, size, attempts })

@@ -4,9 +4,12 @@
 use courant_engine::record::Targets;
 use courant_engine::{
     Admission, Conditions, Effects, Engine, ExchangeId, Handle, Principal, Publish, QueueOptions,
-    Record, Restored, Selector, SessionId, SubscribeOptions, Topology, Verdict,
+    QueuePolicies, Record, Restored, Selector, SessionId, SubscribeOptions, Topology, Verdict,
 };
 use std::sync::Arc;
+
+/// The messages that are restored. The client of the other one has been lost.
+const RESTORED: [usize; 3] = [0, 2, 3];
 
 struct Leader {
     engine: Engine,
@@ -16,12 +19,12 @@ struct Leader {
 }
 
 impl Leader {
-    /// Returns a leader with four messages of one key, and the deliveries of the first three.
-    fn restore(order: [usize; 3]) -> (Self, Vec<u64>, Vec<Handle>) {
+    /// Returns a leader with five messages of one key, and the deliveries of three of them.
+    fn restore(settings: &QueuePolicies, order: [usize; 3]) -> (Self, Vec<u64>, Vec<Handle>) {
         let (mut engine, mut effects) = (Engine::default(), Effects::default());
         engine.apply(&engine.opening(), &mut effects);
         let session = engine.attach("/", Arc::new(Principal::unrestricted("me"))).unwrap();
-        let declare = Topology::DeclareQueue("q", QueueOptions::default());
+        let declare = Topology::DeclareQueueWith("q", settings);
         if let Admission::Log(record) =
             engine.admit_topology(session, declare, &mut effects).unwrap()
         {
@@ -29,12 +32,12 @@ impl Leader {
         }
         let queue = engine.queues()[0].1;
         let mut leader = Self { engine, effects, session, now_ms: 0 };
-        let seqs: Vec<u64> = (0..4).map(|_| leader.publish()).collect();
+        let seqs: Vec<u64> = (0..5).map(|_| leader.publish()).collect();
         let Self { engine, effects, .. } = &mut leader;
         let options = SubscribeOptions { credit: 10, ..SubscribeOptions::default() };
         let subscription = engine.subscribe(session, queue, options).unwrap();
         let mut handles = Vec::new();
-        for seq in order.map(|index| seqs[index]) {
+        for seq in order.map(|index| seqs[RESTORED[index]]) {
             let restored = engine.restore_lease((subscription, None), (queue, seq, 1), 0, effects);
             let Restored::Leased(lease) = restored else { panic!("{restored:?}") };
             handles.push(Handle { seq, lease });
@@ -64,6 +67,11 @@ impl Leader {
         engine.settle(*session, Selector::One(handle), verdict, *now_ms, effects).unwrap();
     }
 
+    fn retry(&mut self, seq: u64) {
+        let queue = self.engine.queues()[0].1;
+        assert!(self.engine.end_retry_delay(queue, seq, &mut self.effects));
+    }
+
     /// Lets 100 ms pass, and returns the new deliveries.
     fn step(&mut self) -> Vec<Handle> {
         self.now_ms += 100;
@@ -82,14 +90,22 @@ const ORDERS: [[usize; 3]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2,
 const VERDICTS: [Verdict; 4] =
     [Verdict::Ack, Verdict::NackFor(0), Verdict::NackFor(150), Verdict::NackFor(1000)];
 
-fn check(restore_order: [usize; 3], settle_order: [usize; 3], verdicts: [Verdict; 3]) {
-    let case = format!("restored {restore_order:?}, settled {settle_order:?}, {verdicts:?}");
-    let (mut leader, mut expected, handles) = Leader::restore(restore_order);
-    for index in settle_order {
+/// `is_retried` ends the delay of each nacked message at once, as `courant retry` does.
+fn check(
+    settings: &QueuePolicies,
+    orders: [[usize; 3]; 2],
+    verdicts: [Verdict; 3],
+    is_retried: bool,
+) {
+    let case = format!("restored and settled {orders:?}, {verdicts:?}, retried: {is_retried}");
+    let (mut leader, mut expected, handles) = Leader::restore(settings, orders[0]);
+    for index in orders[1] {
         assert_eq!(leader.step(), [], "{case}: a restored delivery is still unacked");
         leader.settle(handles[index], verdicts[index]);
         if verdicts[index] == Verdict::Ack {
             expected.retain(|seq| *seq != handles[index].seq);
+        } else if is_retried && verdicts[index] != Verdict::NackFor(0) {
+            leader.retry(handles[index].seq);
         }
         expected.push(leader.publish());
     }
@@ -105,14 +121,24 @@ fn check(restore_order: [usize; 3], settle_order: [usize; 3], verdicts: [Verdict
     assert_eq!(delivered, expected, "{case}");
 }
 
-#[test]
-fn messages_follow_restored_deliveries_in_order() {
-    for restore_order in ORDERS {
-        for settle_order in ORDERS {
-            for choice in 0..64 {
-                let verdicts = [choice % 4, choice / 4 % 4, choice / 16].map(|it| VERDICTS[it]);
-                check(restore_order, settle_order, verdicts);
-            }
+fn check_all(settings: &QueuePolicies) {
+    for orders in ORDERS.into_iter().flat_map(|first| ORDERS.map(|second| [first, second])) {
+        for choice in 0..64 {
+            let verdicts = [choice % 4, choice / 4 % 4, choice / 16].map(|it| VERDICTS[it]);
+            check(settings, orders, verdicts, false);
+            check(settings, orders, verdicts, true);
         }
     }
+}
+
+#[test]
+fn messages_follow_restored_deliveries_in_order() {
+    check_all(&QueueOptions::default().into());
+}
+
+#[test]
+fn they_do_so_with_fair_share_too() {
+    let mut settings = QueuePolicies::from(QueueOptions::default());
+    (settings.fair_share, settings.key_concurrency) = (true, Some(1));
+    check_all(&settings);
 }
