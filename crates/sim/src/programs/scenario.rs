@@ -9,6 +9,7 @@
 //! | `a repeats COMMAND < WORDS` | It repeats the command until the reply matches |
 //! | `a < WORDS` | The next delivery or notice must match. `nothing` means that none arrives |
 //! | `fault Crash 1 500` | A fault starts at a node and lasts this many milliseconds |
+//! | `fault Transfer 0 1 within 40` | The same, at a time in the next 40 ms that the seed selects |
 //! | `fault leader` | Shard 0 soon loses its leader, in a way that the seed selects |
 //! | `heal` | Waits until all faults are over |
 
@@ -38,7 +39,7 @@ enum Step {
     Connect(String, Endpoint),
     Request { by: String, command: String, expected: String, repeats: bool },
     Receive { by: String, expected: String },
-    Fault { kind: FaultKind, server: usize, lasts_ms: u64 },
+    Fault { kind: FaultKind, server: usize, lasts_ms: u64, within_ms: u64 },
     ChangeLeader,
     Heal,
 }
@@ -75,10 +76,15 @@ impl Step {
         Ok(match *words {
             ["heal"] => Self::Heal,
             ["fault", "leader"] => Self::ChangeLeader,
-            ["fault", kind, server, lasts_ms] => Self::Fault {
+            ["fault", kind, server, lasts_ms, ref rest @ ..] => Self::Fault {
                 kind: serde_json::from_value(kind.into())?,
                 server: node(server)?,
                 lasts_ms: lasts_ms.parse()?,
+                within_ms: match rest {
+                    [] => 0,
+                    ["within", ms] => ms.parse()?,
+                    _ => bail!("only `within MILLISECONDS` can follow the duration of a fault"),
+                },
             },
             [by, "connects", protocol @ ("text" | "amqp"), server] => {
                 let protocol = if protocol == "text" { Protocol::Text } else { Protocol::Amqp };
@@ -167,10 +173,7 @@ impl Conversation {
         }
     }
 
-    fn strike(&mut self, kind: FaultKind, server: Option<usize>, lasts_ms: u64, after_chunks: u64) {
-        let (after_ms, overlaps, awaits_term, shard) = (0, true, false, 0);
-        let fault =
-            Fault { kind, after_ms, overlaps, awaits_term, after_chunks, shard, server, lasts_ms };
+    fn strike(&mut self, fault: Fault) {
         let world = self.world;
         self.faults.push(tokio::spawn(async move { world.inject(&[fault], || true).await }));
     }
@@ -193,13 +196,14 @@ pub(super) async fn run(stage: &Stage, script: &Script) {
                 talk.request(by, command, expected, *repeats).await;
             }
             Step::Receive { by, expected } => talk.receive(by, expected).await,
-            Step::Fault { kind, server, lasts_ms } => {
-                talk.strike(*kind, Some(*server), *lasts_ms, 0);
+            &Step::Fault { kind, server, lasts_ms, within_ms } => {
+                let (server, after_ms) = (Some(server), below(within_ms + 1));
+                talk.strike(Fault { server, after_ms, ..Fault::now(kind, lasts_ms) });
                 sleep_ms(1).await;
             }
             Step::ChangeLeader => {
                 let kind = FaultKind::LEADER_CHANGES[usize::try_from(below(4)).unwrap_or(0)];
-                talk.strike(kind, None, 1 + below(200), below(8));
+                talk.strike(Fault { after_chunks: below(8), ..Fault::now(kind, 1 + below(200)) });
             }
             Step::Heal => talk.heal().await,
         }

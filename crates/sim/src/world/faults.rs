@@ -111,6 +111,22 @@ pub(crate) struct Fault {
     pub(crate) lasts_ms: u64,
 }
 
+impl Fault {
+    /// Returns a fault that strikes the leader of shard 0 at once.
+    pub(crate) fn now(kind: FaultKind, lasts_ms: u64) -> Self {
+        Self {
+            kind,
+            after_ms: 0,
+            overlaps: true,
+            awaits_term: false,
+            after_chunks: 0,
+            shard: 0,
+            server: None,
+            lasts_ms,
+        }
+    }
+}
+
 impl World {
     /// Injects faults until `is_wanted` returns false, and waits for the recovery from all of them.
     pub(crate) async fn inject(&'static self, faults: &[Fault], is_wanted: impl Fn() -> bool) {

@@ -37,11 +37,10 @@ pub(super) fn delete_if_unused(shard: &Arc<Shard>, partition: Partition, place: 
         while alive(&shard).is_some() {
             let request = DeleteUnused { name: name.as_str(), id }.request();
             let result = partition.call(owner, namespace.as_str(), request).await.flatten();
-            // A request must not wait for as long as the owner is stopped.
-            deletions.send_if_modified(|all| all.remove(&deletion));
-            let Err(Refusal::NoLeader | Refusal::LeaderChanged) = result else { return };
+            let Err(Refusal::NoLeader | Refusal::LeaderChanged) = result else { break };
             sleep(POLL_TIME).await;
         }
+        deletions.send_if_modified(|all| all.remove(&deletion));
     });
 }
 
