@@ -43,6 +43,8 @@ impl Rank {
 struct Key {
     /// The message that is unacked, waits for its retry, or is next.
     holder: Option<Position>,
+    /// Whether the holder is only next, so that an older message can still take its place.
+    is_provisional: bool,
     /// The other unacked messages with this key. `None` unless the key has been shared.
     sharers: Option<Vec<Position>>,
     waiting: BinaryHeap<Reverse<Position>>,
@@ -191,6 +193,10 @@ impl Ready {
     /// Returns true if another message holds a key. This one then waits for it.
     pub(crate) fn has_to_wait(&mut self, key: u64, position: Position) -> bool {
         let Some(there) = self.keys.get_mut(&key) else { return false };
+        if let Some(next) = there.holder.filter(|it| there.is_provisional && position < *it) {
+            there.waiting.push(Reverse(next));
+            there.holder = Some(position);
+        }
         let is_busy = there.holder.is_some_and(|holder| holder != position);
         if is_busy {
             there.waiting.push(Reverse(position));
@@ -200,7 +206,10 @@ impl Ready {
 
     /// Keeps a key for a message, until that leaves.
     pub(crate) fn hold_key(&mut self, key: u64, position: Position) {
-        self.keys.entry(key).or_default().holder.get_or_insert(position);
+        let there = self.keys.entry(key).or_default();
+        if *there.holder.get_or_insert(position) == position {
+            there.is_provisional = false;
+        }
     }
 
     /// Like [`Self::hold_key`], but shares the key if another message holds it. A new leader
@@ -222,9 +231,9 @@ impl Ready {
         true
     }
 
-    /// Who holds a key.
+    /// Returns the message that is unacked or waits for its retry.
     pub(crate) fn holder(&self, key: u64) -> Option<Position> {
-        self.keys.get(&key)?.holder
+        self.keys.get(&key).filter(|it| !it.is_provisional)?.holder
     }
 
     /// Ends a message's hold on its key. Returns true if that lets a waiting message go.
@@ -235,6 +244,7 @@ impl Ready {
             return false;
         }
         there.holder = there.sharers.as_mut().and_then(Vec::pop);
+        there.is_provisional = there.holder.is_none();
         if there.holder.is_some() {
             return false;
         }

@@ -72,6 +72,20 @@ impl Leader {
         assert!(self.engine.end_retry_delay(queue, seq, &mut self.effects));
     }
 
+    /// Acks all further deliveries, and returns their messages.
+    fn drain(&mut self, case: &str) -> Vec<u64> {
+        let mut delivered = Vec::new();
+        for _ in 0..30 {
+            let handles = self.step();
+            assert!(handles.len() <= 1, "{case}: two messages at once");
+            for handle in handles {
+                delivered.push(handle.seq);
+                self.settle(handle, Verdict::Ack);
+            }
+        }
+        delivered
+    }
+
     /// Lets 100 ms pass, and returns the new deliveries.
     fn step(&mut self) -> Vec<Handle> {
         self.now_ms += 100;
@@ -109,16 +123,7 @@ fn check(
         }
         expected.push(leader.publish());
     }
-    let mut delivered = Vec::new();
-    for _ in 0..30 {
-        let handles = leader.step();
-        assert!(handles.len() <= 1, "{case}: two messages at once");
-        for handle in handles {
-            delivered.push(handle.seq);
-            leader.settle(handle, Verdict::Ack);
-        }
-    }
-    assert_eq!(delivered, expected, "{case}");
+    assert_eq!(leader.drain(&case), expected, "{case}");
 }
 
 fn check_all(settings: &QueuePolicies) {
@@ -136,9 +141,31 @@ fn messages_follow_restored_deliveries_in_order() {
     check_all(&QueueOptions::default().into());
 }
 
+fn fair_share() -> QueuePolicies {
+    let mut settings = QueuePolicies::from(QueueOptions::default());
+    settings.fair_share = true;
+    settings.key_concurrency = Some(1);
+    settings
+}
+
 #[test]
 fn they_do_so_with_fair_share_too() {
-    let mut settings = QueuePolicies::from(QueueOptions::default());
-    (settings.fair_share, settings.key_concurrency) = (true, Some(1));
-    check_all(&settings);
+    check_all(&fair_share());
+}
+
+#[test]
+fn a_message_that_arrives_during_a_retry_overtakes_none() {
+    let (mut leader, seqs, handles) = Leader::restore(&fair_share(), ORDERS[0]);
+    for handle in handles {
+        leader.settle(handle, Verdict::Ack);
+    }
+    let (second, sixth) = (leader.step()[0], leader.publish());
+    assert_eq!(leader.step(), []);
+    // The retry is due at the next step, so that no other message has a turn in between.
+    leader.settle(second, Verdict::NackFor(50));
+    let retry = leader.step()[0];
+    let seventh = leader.publish();
+    assert_eq!(leader.step(), []);
+    leader.settle(retry, Verdict::Ack);
+    assert_eq!(leader.drain(""), [seqs[4], sixth, seventh]);
 }
