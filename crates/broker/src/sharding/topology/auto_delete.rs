@@ -34,13 +34,19 @@ pub(super) fn delete_if_unused(shard: &Arc<Shard>, partition: Partition, place: 
     let (deletions, shard) = (shard.routing.deletions.clone(), Arc::downgrade(shard));
     deletions.send_if_modified(|all| all.insert(deletion));
     tasks::spawn(async move {
+        let end_wait = || _ = deletions.send_if_modified(|all| all.remove(&deletion));
         while alive(&shard).is_some() {
             let request = DeleteUnused { name: name.as_str(), id }.request();
             let result = partition.call(owner, namespace.as_str(), request).await.flatten();
-            let Err(Refusal::NoLeader | Refusal::LeaderChanged) = result else { break };
+            match result {
+                Err(Refusal::LeaderChanged) => {}
+                // A request must not wait for as long as a shard is stopped.
+                Err(Refusal::NoLeader) => end_wait(),
+                _ => break,
+            }
             sleep(POLL_TIME).await;
         }
-        deletions.send_if_modified(|all| all.remove(&deletion));
+        end_wait();
     });
 }
 
