@@ -153,7 +153,6 @@ impl ShardSession {
                 );
                 return Err(invalid(refusal, problem));
             }
-            Err(Refusal::CrossShard) => return Err(Refused::distant_policy(&rule.name)),
             admitted => admitted.map_err(|it| self.explained(it, &rule.name))?,
         };
         rule.check().map_err(|problem| invalid(Refusal::BadPolicy, problem))?;
@@ -186,7 +185,6 @@ impl ShardSession {
         if extras.arguments.is_some() && self.written_format_or_warn(name).is_err() {
             extras.arguments = None;
         }
-        self.shard.start_routing_table().await?;
         // An exchange of another shard has no ID here, so its name is stored instead.
         if let Some(alternate) = options.alternate.filter(|it| !self.is_own(it)) {
             let request = Topology::DeclareExchange(name, options);

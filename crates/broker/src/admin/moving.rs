@@ -17,7 +17,6 @@ use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use crate::shard::Shard;
 use crate::stats::Stats;
-use courant_engine::partition::ShardSet;
 use courant_engine::{Header, Leaving, MessageId, Properties, Publish, Refusal, SessionId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -181,43 +180,34 @@ impl ShardSession {
     }
 }
 
-/// Sends messages to their owners and then to the listeners that those name. A message that one
-/// shard rejects is not sent to further ones.
+/// Sends messages to the other shards that they go to.
 async fn send_prepared(partition: &Partition, namespace: &str, prepared: &mut [Prepared]) {
-    loop {
-        let mut calls = Vec::new();
-        for shard in partition.others().iter() {
-            let (mut places, mut batch) = (Vec::new(), Vec::new());
-            for (place, plan) in prepared.iter().enumerate() {
-                if let Ok((forwarded, progress)) = plan
-                    && progress.left.has(shard)
-                    && progress.rejection().is_none()
-                {
-                    places.push(place);
-                    batch.push(forwarded);
-                }
-            }
-            if !batch.is_empty() {
-                let call = partition.call(shard, namespace, Forwarded::request(&batch));
-                let reply = tokio::time::timeout(CALL_TIME_MAX, call);
-                calls.push(async move { (shard, places, reply.await) });
+    let mut calls = Vec::new();
+    for shard in partition.others().iter() {
+        let (mut places, mut batch) = (Vec::new(), Vec::new());
+        for (place, plan) in prepared.iter().enumerate() {
+            if let Ok((forwarded, progress)) = plan
+                && progress.left.has(shard)
+            {
+                places.push(place);
+                batch.push(forwarded);
             }
         }
-        if calls.is_empty() {
-            return;
+        if !batch.is_empty() {
+            let call = partition.call(shard, namespace, Forwarded::request(&batch));
+            let reply = tokio::time::timeout(CALL_TIME_MAX, call);
+            calls.push(async move { (shard, places, reply.await) });
         }
-        for (shard, places, reply) in join_all(calls).await {
-            let reply = reply.unwrap_or(Err(Refusal::LeaderChanged)).flatten();
-            for (nth, place) in places.into_iter().enumerate() {
-                let (result, listeners) = match &reply {
-                    Ok(arrivals) => arrivals.get(nth).copied(),
-                    Err(refusal) => Some((Err(*refusal), ShardSet::NONE)),
-                }
-                .unwrap_or((Err(Refusal::NotSupported), ShardSet::NONE));
-                if let Some(Ok((_, progress))) = prepared.get_mut(place) {
-                    progress.add(listeners);
-                    progress.finish(shard, result);
-                }
+    }
+    for (shard, places, reply) in join_all(calls).await {
+        let reply = reply.unwrap_or(Err(Refusal::LeaderChanged)).flatten();
+        for (nth, place) in places.into_iter().enumerate() {
+            let result = match &reply {
+                Ok(arrivals) => arrivals.get(nth).map_or(Err(Refusal::NotSupported), |it| it.0),
+                Err(refusal) => Err(*refusal),
+            };
+            if let Some(Ok((_, progress))) = prepared.get_mut(place) {
+                progress.finish(shard, result);
             }
         }
     }

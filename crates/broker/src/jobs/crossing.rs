@@ -215,14 +215,9 @@ impl Crossing {
         if let Some((_, true)) = lane.down.take() {
             tracing::info!(to_shard = key.0, "dead letters reach the shard again");
         }
-        let mut found = Vec::new();
-        for ((queue, number), (result, listeners)) in sent.into_iter().zip(arrivals) {
+        for ((queue, number), (result, _)) in sent.into_iter().zip(arrivals) {
             let letter = self.sources.get_mut(&queue).and_then(|all| all.get_mut(&number));
             let Some(letter) = letter else { continue };
-            let new = letter.progress.add(listeners);
-            if !new.is_empty() {
-                found.push((new, (queue, number), letter.group));
-            }
             if result.is_err_and(may_pass) {
                 lane.pause(letter.group);
             } else {
@@ -230,9 +225,6 @@ impl Crossing {
                 letter.progress.finish(key.0, result);
                 self.changed.insert(queue);
             }
-        }
-        for (shards, id, group) in found {
-            self.enqueue(shards, &key.1, id, group);
         }
     }
 

@@ -115,6 +115,7 @@ pub(crate) struct Forwarded {
 }
 
 /// The result of a forwarded message on one shard, and the listeners that this shard knows.
+/// Only a sender of release 0.4.0 uses those.
 pub(crate) type Arrival = (Result<(), Refusal>, ShardSet);
 
 impl Forwarded {
@@ -222,8 +223,6 @@ pub(crate) fn owning_name(to: Publish<'_>) -> &str {
 pub(crate) struct Progress {
     /// The shards that do not have the message yet.
     pub(crate) left: ShardSet,
-    /// Those, the shards that are done, and this one.
-    known: ShardSet,
     /// Whether another shard has put it into a queue.
     pub(crate) is_routed: bool,
     /// The most significant error so far.
@@ -231,8 +230,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Routes a leaving message. Without a routing table, this finds the owners of its destinations
-    /// and the listeners that this shard knows. The owners name the others in their replies.
+    /// Routes a leaving message. One for a queue has no plan, and goes to that queue's owner.
     pub(crate) fn new(
         shard: &Shard,
         leaving: &Leaving,
@@ -240,28 +238,21 @@ impl Progress {
         how: Forwarding<'_>,
     ) -> Result<(Self, Option<Arc<Plan>>), Refusal> {
         let Some(partition) = shard.partition.get() else { return Ok(Default::default()) };
-        if !matches!(moved.to, Publish::Queue(_)) && shard.routing_method().is_none() {
+        if !matches!(moved.to, Publish::Queue(_)) && !shard.can_route() {
             return Err(Refusal::LeaderChanged);
         }
         let (here, engine) = (partition.shard, &shard.lock().engine);
         let namespace = &engine.namespace_of(leaving.queue);
         let plan = moved.route(how, |by| engine.plan(namespace, moved.to, by)).map(Arc::new);
-        let mut known = plan.as_ref().map_or(ShardSet::NONE, |it| it.shards()).with(here);
-        for to in destinations(moved.to, how.more_keys).filter(|_| plan.is_none()) {
-            let owner = owner_of(partition, namespace, to);
-            known.add(engine.listeners_from(leaving.queue, to).with(owner));
-        }
-        if engine.holds_for_own_queues(leaving, owning_name(moved.to)) {
-            known = ShardSet::of(here);
-        }
-        Ok((Self { left: known.without(here), known, is_routed: false, error: None }, plan))
-    }
-
-    /// Adds listeners, and returns those that are new.
-    pub(crate) fn add(&mut self, listeners: ShardSet) -> ShardSet {
-        let new = ShardSet(listeners.0 & !self.known.0);
-        (self.left, self.known) = (self.left.union(new), self.known.union(new));
-        new
+        let left = match &plan {
+            _ if engine.holds_for_own_queues(leaving, owning_name(moved.to)) => ShardSet::NONE,
+            Some(plan) => plan.shards(),
+            None => {
+                let all = destinations(moved.to, how.more_keys);
+                all.map(|to| owner_of(partition, namespace, to)).collect()
+            }
+        };
+        Ok((Self { left: left.without(here), is_routed: false, error: None }, plan))
     }
 
     /// Records the final result on a shard.

@@ -11,12 +11,12 @@ use tokio::time::{Duration, Instant};
 /// The longest wait for a current copy, and for the report of a change.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// How a broker finds the shards of a message for an exchange.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Method {
-    Table,
-    /// A node runs a release that has no routing table.
-    Listeners,
+/// The right to route with a copy of the table.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Lease {
+    pub(crate) end: Instant,
+    /// Whether every shard has sent its first report.
+    pub(crate) is_complete: bool,
 }
 
 /// The version that a copy has, and the end of its lease.
@@ -25,8 +25,8 @@ type CopyState = (Option<u64>, Instant);
 /// The part of a shard that belongs to the routing table.
 #[derive(Default)]
 pub(crate) struct Routing {
-    /// The end of the copy's lease. There is no method while shards send their first reports.
-    pub(crate) lease: Sender<Option<(Instant, Option<Method>)>>,
+    /// `None` until the first fetch.
+    pub(crate) lease: Sender<Option<Lease>>,
     /// Counts the requests for a report.
     pub(crate) requested: Sender<u64>,
     /// The last of these requests that has been completed.

@@ -5,11 +5,9 @@
 //! | `topology/` | Declarations and bindings across shards, and the routing table |
 //! | `messages/` | Messages and transactions that concern several shards |
 //! | `growth.rs` | The broker's part in adding shards |
-//! | `legacy/` | Routing while a node runs 0.3.0 |
 //!
 //! A shard asks the others through its `Partition`, over links that belong to no client.
 
 pub(crate) mod growth;
-pub(crate) mod legacy;
 pub(crate) mod messages;
 pub(crate) mod topology;

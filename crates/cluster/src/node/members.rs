@@ -5,7 +5,7 @@
 
 use super::core::Core;
 use super::member::Member;
-use super::{fitness, watch};
+use super::{fitness, peers, watch};
 use crate::error::ClusterError;
 use crate::files::identity::show;
 use crate::net::messages::{Hello, Join, Method, Number};
@@ -167,9 +167,10 @@ pub(super) async fn add(core: &Core, join: Join) -> Result<u64, Status> {
              cluster.listen"
         )));
     }
+    peers::check_release(&hello).map_err(Status::unavailable)?;
     if let Some(difference) = core.current_options().difference(hello.shards, hello.replicas) {
         return Err(Status::unavailable(format!(
-            "its {} is {}. Use the same value on this node, which needs a version that has it",
+            "its {} is {}. Use the same value on this node",
             difference.key, difference.ours
         )));
     }

@@ -109,6 +109,7 @@ impl Node {
         let (address, tls) =
             (options.listen, Tls::new(&options.secret).map_err(ClusterError::failed)?);
         let channels = Channels::new(tls.clone(), runtimes.clone());
+        peers::check_releases(&channels, &options).await.map_err(ClusterError::failed)?;
         let core = Arc::new(Core::new(options, data, broker, runtimes.clone(), channels));
         let listener =
             server::bind(address).map_err(|cause| ClusterError::Listen { address, cause })?;

@@ -2,10 +2,11 @@
 
 use crate::clock::{self, Instant};
 use crate::files::identity::show;
-use crate::net::channel::Client;
+use crate::net::channel::{Channels, Client};
 use crate::net::messages::{Hello, Method, Report};
-use crate::net::wire::Lane;
+use crate::net::wire::{Lane, Target};
 use crate::options::{ClusterOptions, Difference};
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +17,11 @@ use tonic::{Code, Status};
 const OFFLINE_AFTER: Duration = Duration::from_secs(3);
 /// The slowest response whose clock readings are used.
 const ACCURATE_WITHIN: Duration = Duration::from_millis(250);
+
+/// The storage format of release 0.4.0. Earlier releases do not report their own version numbers.
+const PEER_FORMAT_MIN: u32 = 13;
+/// How long a starting node waits to learn the releases of its peers.
+const RELEASE_WAIT: Duration = Duration::from_millis(500);
 
 /// What is known about the node at one address.
 #[derive(Debug, Clone, Default)]
@@ -156,6 +162,34 @@ impl Peers {
     }
 }
 
+/// Rejects a node whose release is older than 0.4.0, and so has no routing table.
+pub(super) fn check_release(hello: &Hello) -> Result<(), String> {
+    if hello.format < PEER_FORMAT_MIN {
+        return Err(format!(
+            "the node at {} runs release 0.3.0 or older, which cannot share a cluster with this \
+             release. Install 0.4.0 on all nodes first, or stop all nodes and upgrade them together",
+            hello.address
+        ));
+    }
+    Ok(())
+}
+
+/// Fails if one of the configured peers responds, and runs a release that is too old.
+pub(super) async fn check_releases(
+    channels: &Arc<Channels>,
+    options: &ClusterOptions,
+) -> Result<(), String> {
+    let greet = async |address: &String| {
+        let client = channels.to(address, Target::default());
+        let hello = tokio::time::timeout(RELEASE_WAIT, client.call(Method::Hello, ())).await;
+        // A later greeting must not wait for this attempt to connect.
+        client.disconnect(Lane::Control);
+        hello.ok()?.ok()
+    };
+    let others = options.peers.iter().filter(|it| **it != options.address);
+    join_all(others.map(greet)).await.iter().flatten().try_for_each(check_release)
+}
+
 /// Rejects a response that comes from the wrong node.
 fn check(
     hello: Hello,
@@ -184,12 +218,26 @@ fn check(
             show(hello.cluster),
             show(cluster)
         )))
+    } else if let Err(error) = check_release(&hello) {
+        Err(Status::failed_precondition(error))
     } else if let Some(Difference { key, theirs, ours }) = difference {
-        let fix = if hello.shards == 0 { "Upgrade that node, and use" } else { "Use" };
         Err(Status::failed_precondition(format!(
-            "its {key} is {theirs}, but this node's is {ours}. {fix} the same value on all nodes"
+            "its {key} is {theirs}, but this node's is {ours}. Use the same value on all nodes"
         )))
     } else {
         Ok(hello.completed())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Hello, check_release};
+
+    #[test]
+    fn a_node_older_than_0_4_0_is_rejected() {
+        let hello = |format| Hello { address: "mq-2:7533".to_owned(), format, ..Hello::default() };
+        let error = check_release(&hello(10)).unwrap_err();
+        assert!(error.contains("mq-2:7533") && error.contains("Install 0.4.0"), "{error}");
+        assert_eq!(check_release(&hello(13)), Ok(()));
     }
 }

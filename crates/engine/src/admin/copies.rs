@@ -3,6 +3,7 @@
 //! A *copy* is an ordinary exchange whose name belongs to another shard. The broker orders these
 //! steps across shards. Only `admit_copy_binding` checks permissions.
 
+use super::cross_shard::require;
 use crate::admin::definition::defined;
 use crate::engine::Engine;
 use crate::exchange::{
@@ -46,10 +47,10 @@ pub struct LocalCopy {
 }
 
 impl Engine {
-    /// Describes an exchange of this shard. Fails if it cannot have listeners.
+    /// Describes an exchange of this shard. Fails for the copy of an exchange.
     pub fn original(&self, session: SessionId, name: &str) -> Result<Original, Refusal> {
         let exchange = self.exchange_in(session, name)?;
-        self.check_shareable(exchange)?;
+        require(self.owns_name(exchange.namespace, name))?;
         let Exchange { id, spec, listeners, .. } = *exchange;
         let extras = ExchangeExtras { arguments: None, ..exchange.extras.clone() };
         Ok(Original { id, kind: spec.kind, is_internal: spec.is_internal, extras, listeners })

@@ -3,7 +3,7 @@
 //! [`ALL_TOPICS`] exists on each shard that needs it, and can be the source of any binding.
 
 use crate::engine::Engine;
-use crate::exchange::{ALL_TOPICS, BindTo, ExchangeExtras, ExchangeKind, ExchangeOptions};
+use crate::exchange::{ALL_TOPICS, ExchangeExtras, ExchangeKind, ExchangeOptions};
 use crate::name::NamespaceId;
 use crate::refusal::Refusal;
 use crate::state::topology::Topology;
@@ -22,44 +22,29 @@ impl Engine {
         if self.volatile.partition.is_none() {
             return Ok(());
         }
-        let is_free = self.volatile.routing_table.is_started();
         match *request {
             Topology::DeclareExchange(ALL_TOPICS, options) => {
                 require(options == ExchangeOptions::of(ExchangeKind::Topic))
             }
-            Topology::DeclareExchange(name, _) if is_free => {
+            Topology::DeclareExchange(name, _) => {
                 let own =
                     self.find_exchange(namespace, name).filter(|_| self.owns_name(namespace, name));
                 own.map_or_else(|| self.check_new(namespace, name), |_| Ok(()))
             }
-            Topology::DeclareExchange(name, options) => {
-                self.check_declaration(namespace, name, options)
-            }
             Topology::DeleteExchange { name, .. } => require(self.is_unshared(namespace, name)),
-            Topology::Bind { exchange, to, .. } if is_free || matches!(to, BindTo::Queue(_)) => {
+            Topology::Bind { exchange, .. } => {
                 require(exchange == ALL_TOPICS || self.owns_name(namespace, exchange))
             }
-            Topology::Bind { exchange, to: BindTo::Exchange(to), .. } => require(
-                (exchange == ALL_TOPICS || self.is_unshared(namespace, exchange))
-                    && self.is_unshared(namespace, to),
-            ),
             _ => Ok(()),
         }
     }
 
     /// Checks the AMQP options of a new exchange.
-    pub(super) fn check_extras(
-        &self,
-        namespace: NamespaceId,
-        name: &str,
-        extras: &ExchangeExtras,
-    ) -> Result<(), Refusal> {
+    pub(super) fn check_extras(&self, name: &str, extras: &ExchangeExtras) -> Result<(), Refusal> {
         if self.volatile.partition.is_none() {
             return Ok(());
         }
-        require(name != ALL_TOPICS || !extras.is_delayed && extras.alternate.is_none())?;
-        let alternate = extras.alternate.as_ref().filter(|_| self.routes_by_listeners());
-        require(alternate.is_none_or(|it| self.is_unshared(namespace, it.as_str())))
+        require(name != ALL_TOPICS || !extras.is_delayed && extras.alternate.is_none())
     }
 
     /// Returns true if this shard has all bindings from the exchange with this name.

@@ -58,9 +58,6 @@ impl Engine {
             _ = setting.set(&mut settings, value.clone());
         }
         who.allow_dead_letters(&settings)?;
-        if !self.shared_under_policy(session, rule)?.is_empty() {
-            return Err(Refusal::CrossShard);
-        }
         let (count, bytes) = self.durable.policies.usage_beside(who.namespace, rule);
         if count >= POLICIES_MAX || bytes >= POLICIES_COMPILED_BYTES_MAX {
             return Err(Refusal::NamespaceQuota);
@@ -179,7 +176,7 @@ impl Engine {
             if let Some(alternate) = &extras.alternate {
                 who.allow_forwarding(Scope::Exchange, alternate.as_str())?;
             }
-            self.check_extras(namespace, name, extras)?;
+            self.check_extras(name, extras)?;
         }
         let admission = self.admit_topology(session, request, effects)?;
         Ok(self.with_extras(admission, extras))

@@ -8,7 +8,6 @@ pub(crate) mod copies;
 mod cross_shard;
 mod definition;
 mod exclusive;
-mod legacy;
 pub(crate) mod list;
 pub(crate) mod owner;
 pub(crate) mod push;

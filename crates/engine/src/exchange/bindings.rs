@@ -92,12 +92,6 @@ impl Bindings {
         self.to.range(around(target)).map(|(_, exchange, key)| (*exchange, key))
     }
 
-    /// Returns true if an exchange is bound to or from another exchange.
-    pub(crate) fn is_chained(&self, exchange: ExchangeId) -> bool {
-        let mut all = self.to.range(around(Target::Exchange(ExchangeId(0))).start..);
-        all.any(|(to, from, _)| *from == exchange || *to == Target::Exchange(exchange))
-    }
-
     /// Removes what leads to a target that is gone; gives it.
     pub(crate) fn forget_target(&mut self, target: Target) -> Vec<(ExchangeId, Key)> {
         let gone: Vec<_> = self.leading_to(target).map(|(from, key)| (from, key.clone())).collect();

@@ -1,13 +1,12 @@
-//! Finds the other shards that a message has to reach.
+//! Finds the other shards that may have bindings for a message.
 //!
 //! A binding is stored with its destination. If its source belongs to another shard, that shard
-//! knows the destination's shard as a *listener* of the exchange. A message goes to the owner and
-//! to all listeners, and each of them routes it by its own bindings.
+//! knows the destination's shard as a *listener* of the exchange.
 
 use crate::engine::Engine;
 use crate::exchange::{ALL_TOPICS, Exchange, has_wildcard};
 use crate::id::SessionId;
-use crate::name::{NamespaceId, QueueId};
+use crate::name::NamespaceId;
 use crate::partition::ShardSet;
 use crate::state::route::Publish;
 
@@ -17,12 +16,6 @@ impl Engine {
     pub fn listeners(&self, session: SessionId, to: Publish<'_>) -> ShardSet {
         let who = self.volatile.sessions.get(session.0);
         who.map_or(ShardSet::NONE, |who| self.listeners_in(who.namespace, to))
-    }
-
-    /// Like [`Self::listeners`], in the namespace of a queue.
-    pub fn listeners_from(&self, queue: QueueId, to: Publish<'_>) -> ShardSet {
-        let queue = self.queues.get(queue);
-        queue.map_or(ShardSet::NONE, |queue| self.listeners_in(queue.namespace, to))
     }
 
     fn listeners_in(&self, namespace: NamespaceId, to: Publish<'_>) -> ShardSet {

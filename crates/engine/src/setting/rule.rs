@@ -108,17 +108,6 @@ impl PolicyRule {
         Self { name: name.to_owned(), pattern: pattern.to_owned(), ..Self::default() }
     }
 
-    /// Returns the alternate that the policy gives to the exchanges that it matches.
-    pub(crate) fn effective_alternate(&self) -> Option<&str> {
-        self.alternate.as_deref().filter(|_| !self.is_operator && self.apply_to.includes(None))
-    }
-
-    /// Returns a function that tells whether the pattern matches a name.
-    pub(crate) fn matcher(&self) -> impl Fn(&str) -> bool + use<> {
-        let pattern = compile(&self.pattern).unwrap_or_default();
-        move |name| pattern.matches(name)
-    }
-
     /// Returns the value of a numeric setting.
     pub(crate) fn limit(&self, name: &str) -> Option<u64> {
         self.settings.iter().find_map(|(setting, value)| match value {
@@ -394,17 +383,6 @@ impl PolicyRules {
         let mut ordinary = self.ranked(namespace).iter().take_while(|it| !it.rule.is_operator);
         let found = ordinary.find(|it| it.rule.apply_to.includes(None) && it.pattern.matches(name));
         found.filter(|_| !name.starts_with('$')).map(|it| &it.rule)
-    }
-
-    /// Returns the alternates of all policies that match an exchange, whatever their priority.
-    pub(crate) fn alternates(
-        &self,
-        namespace: NamespaceId,
-        name: &str,
-    ) -> impl Iterator<Item = &str> {
-        self.ranked(namespace).iter().filter_map(move |Compiled { rule, pattern }| {
-            rule.effective_alternate().filter(|_| pattern.matches(name))
-        })
     }
 
     /// Applies the matching policies to a queue's own settings.

@@ -1,12 +1,12 @@
 //! The listeners of a cluster node. They outlive its brokers, each of which runs for one term.
 //!
 //! Native, AMQP and MQTT connections are served on the node's [`Home`], so that they survive a
-//! leader change. `legacy/` serves them until the cluster can use homes. HTTP is forwarded per
+//! leader change. `forwarding.rs` serves them if the node has no home. HTTP is forwarded per
 //! request (`http/node.rs`), except for a WebSocket that carries one of those three protocols.
 //!
 //! This module is a part of the `courant` binary, and may change in any release.
 
-mod legacy;
+mod forwarding;
 #[cfg(feature = "testing")]
 mod piped;
 
@@ -29,7 +29,7 @@ use crate::udp::{self, UdpListener, UdpOptions};
 use crate::{amqp, mqtt, native};
 use courant::cluster::{Cluster, Home, Logins, Origin, Tunnel};
 use courant::{Broker, Refused};
-use legacy::Way;
+use forwarding::Way;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
@@ -176,7 +176,7 @@ impl Listeners {
         }
         let is_it = |(it, _): &&(Arc<StreamListener>, u16)| it.protocol.name() == origin.protocol;
         let adapter = self.streams.lock().iter().find(is_it)?.0.current.get(shard)?;
-        Some(legacy::accept(adapter, origin))
+        Some(forwarding::accept(adapter, origin))
     }
 }
 
@@ -275,7 +275,7 @@ impl StreamListener {
             Ok(Way::Leader(tunnel)) => {
                 // The leader limits the connections that have not logged in.
                 counted.set_logged_in();
-                return legacy::relay(reader, writer, tunnel, &self.port).await;
+                return forwarding::relay(reader, writer, tunnel, &self.port).await;
             }
             Ok(Way::Adapter(adapter)) => {
                 let stream = Stream::Secured(Box::new((reader, writer)));

@@ -160,8 +160,6 @@ registry! {
     crate::session::subscriber::JoinGroup<'_>,
     crate::sharding::growth::FetchLayout,
     crate::sharding::growth::StoreLayout,
-    crate::sharding::legacy::alternates::CheckAlternate,
-    crate::sharding::legacy::owners::ListListeners<'_>,
     crate::sharding::messages::forwarded::AcceptForwarded,
     crate::sharding::messages::keyed::PublishKeyed,
     crate::sharding::messages::keyed::PublishWithModes,
@@ -182,6 +180,8 @@ registry! {
     crate::sharding::topology::namespaces::ReadNamespace<'_>,
     crate::sharding::topology::namespaces::SetNamespace<'_>,
     crate::sharding::topology::namespaces::SetPolicy,
+    crate::sharding::topology::released::CheckAlternate,
+    crate::sharding::topology::released::ListListeners<'_>,
     crate::sharding::topology::table::FetchRoutes<'_>,
     crate::sharding::topology::table::StoreRoutes,
 }

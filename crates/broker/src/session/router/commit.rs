@@ -12,7 +12,6 @@ use crate::session::local::output::Confirms;
 use crate::session::local::publish::{DestinationId, Outgoing, Published};
 use crate::session::local::transaction::{Targets, TransactionError, With};
 use crate::session::local::way::{Outcome, Way};
-use crate::shard::routing::Method;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Handle, Properties, Refusal, RouteBy, Selector, Verdict};
 use serde::{Deserialize, Serialize};
@@ -208,7 +207,7 @@ impl Router {
             known
                 .resolve(engine, self.local.id, Some(properties))
                 .map(|it| Targets(it.queues().collect()))
-        } else if known.is_routed() && self.local.shard.routing_method() == Some(Method::Table) {
+        } else if known.is_routed() && self.local.shard.can_route() {
             // The routing table can at least tell whether the exchange accepts messages. The
             // engine of a home has no namespaces, so it cannot make this plan by itself.
             let (to, by) = (known.publish(), RouteBy::default());

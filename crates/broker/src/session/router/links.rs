@@ -66,11 +66,8 @@ pub(crate) struct Connection {
 pub(crate) struct Spread {
     /// Its messages whose outcomes have not been returned.
     pub(crate) entries: Vec<Entry>,
-    /// Whether no shard has been sent its part yet.
-    pub(crate) is_unsent: bool,
     /// The end of the wait for a current routing table.
     pub(crate) table_deadline: Option<tokio::time::Instant>,
-    pub(crate) questions: Vec<Question>,
     pub(crate) sent: Vec<(u16, Pending)>,
     /// How many of `entries` the requests in `sent` cover.
     pub(crate) offered: usize,
@@ -95,10 +92,4 @@ pub(crate) struct Entry {
     /// The shards that have not reported an outcome.
     pub(crate) left: ShardSet,
     pub(crate) outcome: Option<Outcome>,
-}
-
-/// A question to one owner, about the messages with these indexes.
-pub(crate) struct Question {
-    pub(crate) pending: Pending,
-    pub(crate) indexes: Vec<usize>,
 }

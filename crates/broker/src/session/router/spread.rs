@@ -113,7 +113,7 @@ impl Router {
         if spread.sent.iter().any(|(_, pending)| pending.is_blocked()) {
             spread.blocked_at.get_or_insert_with(Instant::now);
         }
-        if spread.questions.is_empty() && spread.sent.is_empty() {
+        if spread.sent.is_empty() {
             self.check_offer(spread, batch);
             if spread.entries.is_empty() && !self.begin(spread, batch) {
                 return Ok(self.publish_whole(batch, wants_ids));
@@ -124,7 +124,7 @@ impl Router {
             self.send_parts(spread, batch, wants_ids);
         }
         let mut count = 0;
-        if spread.questions.is_empty() && spread.sent.is_empty() {
+        if spread.sent.is_empty() {
             self.publish_own_part(spread, batch, wants_ids);
             self.replan(spread, batch);
             let offered = spread.entries.iter().take(batch.len());
@@ -155,45 +155,35 @@ impl Router {
         crc32c_seeded(crc32c_seeded(0, name.unwrap_or_default()), message.payload)
     }
 
-    /// Forgets a batch if the adapter offers other messages. It has to start over, too, if it
-    /// offers fewer before they have been sent.
+    /// Forgets a batch if the adapter offers other messages.
     fn check_offer(&self, spread: &mut Spread, batch: &[Outgoing<'_>]) {
         let mut each = spread.entries.iter().zip(batch);
-        if spread.is_unsent && batch.len() < spread.entries.len()
-            || each.any(|(entry, message)| entry.checksum != self.checksum(message))
-        {
+        if each.any(|(entry, message)| entry.checksum != self.checksum(message)) {
             *spread = Spread::default();
         }
     }
 
     /// Starts a batch. Returns false, having done nothing, if it concerns no other shard.
     fn begin(&mut self, spread: &mut Spread, batch: &[Outgoing<'_>]) -> bool {
-        let Some((ways, questions)) = self.find_ways(batch) else {
+        let Some(ways) = self.find_ways(batch) else {
             spread.table_deadline.get_or_insert(Instant::now() + WAIT_MAX);
             return true;
         };
         spread.table_deadline = None;
         let here = ShardSet::of(self.local.here());
         let is_local = ways.iter().all(|it| it.shards == here && it.plan.is_none());
-        if questions.is_empty() && is_local && !self.awaits_own_commit() {
+        if is_local && !self.awaits_own_commit() {
             return false;
         }
         for (message, way) in batch.iter().zip(ways) {
             let (checksum, left) = (self.checksum(message), way.shards);
             spread.entries.push(Entry { checksum, way, left, outcome: None });
         }
-        (spread.is_unsent, spread.questions) = (true, questions);
         true
     }
 
     /// Takes the replies that have arrived.
     fn collect(&self, spread: &mut Spread) -> Result<(), Refusal> {
-        while let Some(question) = spread.questions.last()
-            && question
-                .collect(|index, listeners| spread.entries[index].way.shards.add(listeners))?
-        {
-            spread.questions.pop();
-        }
         while let Some((shard, pending)) = spread.sent.last()
             && let Some(reply) = pending.take().transpose()?
         {
@@ -209,15 +199,9 @@ impl Router {
         Ok(())
     }
 
-    /// Sends the other shards their parts once the listeners are known.
+    /// Sends the other shards their parts.
     fn send_parts(&mut self, spread: &mut Spread, batch: &[Outgoing<'_>], wants_ids: bool) {
-        if !spread.questions.is_empty() {
-            return;
-        }
         let (here, modes) = (self.local.here(), self.local.mode.encode(wants_ids));
-        if std::mem::take(&mut spread.is_unsent) {
-            spread.entries.iter_mut().for_each(|it| it.left = it.way.shards);
-        }
         let left = |all: &[Entry]| all.iter().fold(ShardSet::NONE, |all, it| all.union(it.left));
         spread.shares_ids = wants_ids && self.local.mode.partial_delivery == PartialDelivery::Never;
         spread.offered = spread.entries.len().min(batch.len());
@@ -364,9 +348,6 @@ impl Router {
                 self.local.room_here().await;
             }
             return;
-        }
-        for question in &spread.questions {
-            question.pending.ready().await;
         }
         for (_, pending) in &spread.sent {
             pending.ready().await;

@@ -1,12 +1,11 @@
 //! Finds the shards that a message has to go to.
 
 use super::Router;
-use super::links::{Links, Question};
+use super::links::Links;
 use crate::jobs::parcel::owning_name;
 use crate::session::local::publish::{DestinationId, Outgoing};
 use crate::session::local::route_cache::CachedRoute;
 use crate::session::local::way::{Owners, Way};
-use crate::shard::routing::Method;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Publish, Refusal, RouteBy};
@@ -47,9 +46,9 @@ impl Router {
         owners
     }
 
-    /// Returns the way of each message, and the questions that complete them. Returns `None` if
-    /// that needs the routing table while it may be outdated.
-    pub(crate) fn find_ways(&mut self, all: &[Outgoing<'_>]) -> Option<(Vec<Way>, Vec<Question>)> {
+    /// Returns the way of each message. Returns `None` if that needs the routing table while it
+    /// may be outdated.
+    pub(crate) fn find_ways(&mut self, all: &[Outgoing<'_>]) -> Option<Vec<Way>> {
         if let Some(links) = self.role.links_mut()
             && std::mem::replace(&mut links.shard_count, links.partition.count())
                 != links.shard_count
@@ -59,24 +58,22 @@ impl Router {
         let is_local = |it: &Links| it.shard_count == 1 || it.publishes_locally;
         if self.is_at_home() && self.role.links().is_some_and(is_local) {
             let way = Way { shards: ShardSet::of(0), ..Way::default() };
-            return Some((vec![way; all.len()], Vec::new()));
+            return Some(vec![way; all.len()]);
         }
-        let (mut ways, mut method) = (Vec::with_capacity(all.len()), None);
+        let mut ways = Vec::with_capacity(all.len());
+        let mut can_route = None;
         for message in all {
-            let known = self.local.known.get(message.to.0 as usize).filter(|it| it.is_routed());
-            if known.is_some() && method.is_none() {
-                method = Some(self.local.shard.routing_method()?);
-            }
-            ways.push(if known.is_some() && method == Some(Method::Table) {
-                self.planned_way(message)?
-            } else {
+            let known = self.local.known.get(message.to.0 as usize);
+            ways.push(if !known.is_some_and(CachedRoute::is_routed) {
                 let Owners { first, all } = self.owners(message.to);
                 Way { first, shards: all, plan: None }
+            } else if *can_route.get_or_insert_with(|| self.local.shard.can_route()) {
+                self.planned_way(message)?
+            } else {
+                return None;
             });
         }
-        let questions =
-            (method == Some(Method::Listeners)).then(|| self.ask_owners(all, &mut ways));
-        Some((ways, questions.unwrap_or_default()))
+        Some(ways)
     }
 
     /// Routes a message with the routing table.
@@ -106,17 +103,12 @@ impl Router {
 
     /// Returns the way of each message.
     pub(crate) async fn ways_of(&mut self, all: &[Outgoing<'_>]) -> Result<Vec<Way>, Refusal> {
-        let (mut ways, questions) = loop {
+        loop {
             match self.find_ways(all) {
-                Some(found) => break found,
+                Some(ways) => return Ok(ways),
                 None => self.local.shard.await_routing().await?,
             }
-        };
-        for question in questions {
-            question.pending.ready().await;
-            question.collect(|index, listeners| ways[index].shards.add(listeners))?;
         }
-        Ok(ways)
     }
 
     /// Returns the way of one message. A session that serves a link reaches only its own shard.

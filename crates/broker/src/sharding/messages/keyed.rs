@@ -157,18 +157,8 @@ impl Session {
         let (shards, mut rejection) = (way.shards.without(self.router.local_shard()), None);
         for shard in ShardSet(shards.0 & !sent.shards.0).iter() {
             let parcel = self.local().parcel_of(shard, &message, way, key)?;
-            let mut reply = self
-                .router
-                .call_on(shard, PublishWithModes { parcel, modes: self.local().mode.encode(false) })
-                .await;
-            if reply == Err(Refusal::NotSupported) {
-                // That shard's leader runs an earlier release.
-                let accepts_partial =
-                    self.local().mode.partial_delivery.tolerates(Refusal::QueueFull);
-                let parcel = self.local().parcel_of(shard, &message, way, key)?;
-                reply = self.router.call_on(shard, PublishKeyed { parcel, accepts_partial }).await;
-            }
-            match reply? {
+            let modes = self.local().mode.encode(false);
+            match self.router.call_on(shard, PublishWithModes { parcel, modes }).await? {
                 Ok(is_routed) => {
                     sent.shards = sent.shards.with(shard);
                     sent.is_routed |= is_routed;

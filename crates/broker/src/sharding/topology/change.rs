@@ -24,7 +24,7 @@ impl ShardSession {
                     let extras = ExchangeExtras::default();
                     return self.write_exchange(name, it, &extras).await.map(drop);
                 }
-                _ => self.shard.start_routing_table().await?,
+                _ => {}
             }
             let routes_version = self.shard.routes.changes();
             let changed = self.change_here(request).await;
@@ -63,14 +63,10 @@ impl ShardSession {
     }
 
     async fn change_here(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
-        let is_restricted = self.shard.lock().engine.routes_by_listeners();
         match request {
             Bind { exchange, to, key } => {
                 self.shard.lock().engine.permit_change(self.id, &request)?;
                 if let BindTo::Exchange(name) = to {
-                    if is_restricted && exchange != ALL_TOPICS && !self.is_own(exchange) {
-                        return Err(Refusal::CrossShard);
-                    }
                     self.provide_own(name).await?;
                 }
                 if exchange == ALL_TOPICS {

@@ -80,7 +80,9 @@ impl ShardSession {
         name: &str,
         declared: Option<ExchangeOptions<'_>>,
     ) -> Option<ExchangeExtras> {
-        self.shard.routing_method().filter(|_| !self.has_leader(self.shard_of(name)))?;
+        if !self.shard.can_route() || self.has_leader(self.shard_of(name)) {
+            return None;
+        }
         self.shard.lock().engine.exchange_in_table(self.id, name, declared)
     }
 

@@ -42,7 +42,6 @@ impl Call for DescribeOriginal<'_> {
 
     async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { name } = self;
-        session.shard.start_routing_table().await?;
         session.provide_own(name).await?;
         session.report_routes().await?;
         session.shard.lock().engine.original(session.id, name)
@@ -154,7 +153,7 @@ impl Shard {
 }
 
 impl ShardSession {
-    /// Calls a method on another shard with all permissions. A link's session can do that too.
+    /// Sends a call to another shard with all permissions. A link's session can do that too.
     fn ask_shard<R: Reply>(
         &self,
         shard: u16,
@@ -168,7 +167,7 @@ impl ShardSession {
         })
     }
 
-    /// Like [`Self::ask_shard`], on the owner of a name.
+    /// Like [`Self::ask_shard`], for the owner of a name.
     pub(crate) fn ask_owner<R: Reply>(
         &self,
         name: &str,
@@ -179,16 +178,6 @@ impl ShardSession {
         self.ask_shard(owner, request)
     }
 
-    /// Calls a method on all other shards in parallel, and returns the first error.
-    pub(crate) async fn ask_others(
-        &mut self,
-        request: Request<Result<(), Refusal>>,
-    ) -> Result<(), Refusal> {
-        let others = self.shards().without(self.here()).iter();
-        let asked: Vec<_> = others.map(|shard| self.ask_shard(shard, request.clone())).collect();
-        join_all(asked).await.into_iter().try_for_each(|reply| reply?)
-    }
-
     async fn record_listener(
         &mut self,
         name: &str,
@@ -196,7 +185,6 @@ impl ShardSession {
         listener: u16,
     ) -> Result<(), Refusal> {
         let (id, shard) = (self.id, Arc::clone(&self.shard));
-        shard.start_routing_table().await?;
         let _alone = shard.lock_listeners().await?;
         let check = |engine: &courant_engine::Engine| {
             let is_same = engine.original(id, name)?.id == original;
@@ -250,8 +238,7 @@ impl ShardSession {
         }
     }
 
-    /// Prepares this shard for bindings from `amq.topic`, which shard 0 owns. Without a routing
-    /// table, every shard has to know that.
+    /// Prepares this shard for bindings from `amq.topic`, which shard 0 owns.
     pub(crate) async fn listen_to_topics(&mut self) -> Result<(), Refusal> {
         let (id, here, shard) = (self.id, self.here(), Arc::clone(&self.shard));
         let is_listening = || shard.lock().engine.recorded_listeners(id, ALL_TOPICS).has(here);
@@ -262,10 +249,8 @@ impl ShardSession {
         if is_listening() {
             return Ok(());
         }
-        // This shard's own record comes last, so it shows that the others have theirs.
-        if shard.lock().engine.routes_by_listeners() {
-            self.ask_others(AddTopicListener { listener: here }.request()).await?;
-        } else if here > 0 {
+        // This shard's own record comes last, so it shows that shard 0 has one.
+        if here > 0 {
             self.ask_shard(0, AddTopicListener { listener: here }.request()).await??;
         }
         self.record_topic_listener(here).await

@@ -13,4 +13,5 @@ pub(crate) mod change;
 pub(crate) mod copies;
 pub(crate) mod listeners;
 pub(crate) mod namespaces;
+pub(crate) mod released;
 pub(crate) mod table;

@@ -88,10 +88,6 @@ impl Session {
     /// unavailable, it fails, but that shard still gets the policy later.
     pub async fn set_policy(&mut self, rule: PolicyRule) -> Result<(), Refused> {
         let name = rule.name.clone();
-        match self.check_alternate_policy(&rule).await {
-            Err(Refusal::CrossShard) => return Err(Refused::distant_policy(&name)),
-            checked => checked.map_err(|refusal| self.local().explained(refusal, &name))?,
-        }
         self.router
             .call(SetPolicy { rule })
             .await
@@ -161,11 +157,7 @@ impl ShardSession {
         let _alone = shard.copying_policies.lock().await;
         let wanted = partition.first_policies(namespace.as_str()).await?;
         let request = ReadNamespace { name: namespace.as_str() }.request();
-        let state = match partition.call_repeatable(0, "/", request).await {
-            // An earlier release stores no state.
-            Err(Refusal::NotSupported) => None,
-            state => state?,
-        };
+        let state = partition.call_repeatable(0, "/", request).await?;
         // A canceled copy may have left records that are not applied yet.
         self.write_records(|_, _| Ok(Vec::new())).await?;
         let mut records = shard.lock().engine.copy_policies(self.id, &wanted)?;
@@ -180,14 +172,6 @@ impl ShardSession {
     pub(crate) fn namespace_name(&self) -> Result<Name, Refusal> {
         let owner = self.shard.lock().engine.owner_of(self.id);
         owner.map(|(_, namespace)| namespace).ok_or(Refusal::Closing)
-    }
-}
-
-impl Refused {
-    /// Returns the error for a policy whose alternate would involve another shard.
-    pub(crate) fn distant_policy(name: &str) -> Self {
-        let subject = format!("the exchanges of policy {name:?} and their alternate");
-        Self::about(Refusal::CrossShard, &subject)
     }
 }
 

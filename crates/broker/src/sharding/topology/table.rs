@@ -13,11 +13,11 @@ use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
-use crate::shard::routing::{Method, WAIT_MAX};
+use crate::shard::routing::{Lease, WAIT_MAX};
 use crate::sharding::topology::auto_delete::{REDECLARE_WINDOW, delete_if_unused};
 use courant_engine::bugs::Bug;
 use courant_engine::partition::{SHARDS_MAX, ShardSet};
-use courant_engine::{ACCOUNTS_FORMAT, Account, Definition, Record, Refusal, RoutingChange};
+use courant_engine::{Account, Definition, Record, Refusal, RoutingChange};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
@@ -80,18 +80,17 @@ fn decode((key, entry): &Account) -> Option<RoutingChange> {
     Some((serde_json::from_str(key).ok()?, entry))
 }
 
-/// Updates a broker's copy, and returns how the broker routes with it.
-fn apply(shard: &Shard, update: &Update) -> Option<Method> {
+/// Updates a broker's copy, and returns true if that has the reports of all shards.
+fn apply(shard: &Shard, update: &Update) -> bool {
     let changes: Vec<_> = update.entries.iter().filter_map(decode).collect();
     let applied = shard.update(|state| {
         let engine = &mut state.engine;
         if !changes.is_empty() {
             engine.update_routing_table(changes, update.is_whole);
         }
-        let listeners = engine.routes_by_listeners().then_some(Method::Listeners);
-        engine.has_routing_table().then_some(Method::Table).or(listeners)
+        engine.has_routing_table()
     });
-    applied.ok()?
+    applied.unwrap_or(false)
 }
 
 /// Fetches the changes of the table, which renews the lease.
@@ -107,17 +106,11 @@ async fn follow(shard: Weak<Shard>, partition: Partition, mut known: Option<u64>
             let fetched =
                 Update::fetch(&link, known, |known, key| FetchRoutes { known, key }.request())
                     .await;
-            let (update, is_supported) = match fetched {
-                Ok(update) => (update, true),
-                Err(Refusal::NotSupported) => (Update::default(), false),
-                Err(_) => break,
-            };
+            let Ok(update) = fetched else { break };
             known = Some(update.version);
-            alive(&shard)
-                .map(|it| it.routing.lease.send_replace(Some((end, apply(&it, &update)))))?;
-            if !is_supported {
-                sleep(POLL_TIME).await;
-            }
+            let shard = alive(&shard)?;
+            let is_complete = apply(&shard, &update);
+            shard.routing.lease.send_replace(Some(Lease { end, is_complete }));
         }
         alive(&shard)?;
         sleep(RETRY).await;
@@ -143,7 +136,7 @@ async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
     loop {
         let (shard, wanted) = (alive(&weak)?, *requested.borrow_and_update());
         let lease = *shard.routing.lease.borrow();
-        let may_send = lease.is_some_and(|it| it.0 > Instant::now()) && is_leader(&shard);
+        let may_send = lease.is_some_and(|it| it.end > Instant::now()) && is_leader(&shard);
         let is_sweep = swept.elapsed() >= LEASE;
         let stopped = (partition.shard == 0).then(|| stopped_shards(&partition, &mut led));
         // The sessions and their live subscribers return only while the homes resume.
@@ -176,10 +169,10 @@ async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
         // After an unconfirmed report, the copy has only now become current, so compare again.
         let has_more = is_unconfirmed && !Bug::UnconfirmedReport.is_on()
             || changes.is_some_and(|it| it.len() >= REPORT_MAX);
-        if stored.is_err_and(|it| it != Refusal::NotSupported) {
+        if stored.is_err() {
             alive(&weak)?.routing.is_unconfirmed.fetch_or(is_unconfirmed || may_send, Relaxed);
             sleep(RETRY).await;
-        } else if stored.is_err() || !has_more {
+        } else if !has_more {
             while let Some(exchange) = unbound.pop_first() {
                 delete_if_unused(&alive(&weak)?, partition.clone(), exchange);
             }
@@ -194,15 +187,15 @@ impl Shard {
         self.partition.get().is_some_and(|it| !it.is_home() || it.count() > 1)
     }
 
-    /// Returns `None` while the copy of the routing table may be outdated.
-    pub(crate) fn routing_method(&self) -> Option<Method> {
-        self.routing.lease.borrow().filter(|it| it.0 > Instant::now())?.1
+    /// Returns false while the copy of the routing table may be incomplete or outdated.
+    pub(crate) fn can_route(&self) -> bool {
+        self.routing.lease.borrow().is_some_and(|it| it.is_complete && it.end > Instant::now())
     }
 
-    /// Waits until [`Self::routing_method`] has a result.
+    /// Waits until [`Self::can_route`] is true.
     pub(crate) async fn await_routing(&self) -> Result<(), Refusal> {
         let (mut lease, deadline) = (self.routing.lease.subscribe(), Instant::now() + WAIT_MAX);
-        while self.has_other_shards() && self.routing_method().is_none() {
+        while self.has_other_shards() && !self.can_route() {
             _ = timeout_at(deadline, lease.changed()).await.map_err(|_| Refusal::NoLeader)?;
         }
         Ok(())
@@ -224,18 +217,6 @@ impl Shard {
             Ok(_) = done.wait_for(|it| *it >= wanted) => Ok(()),
             _ = timeout(WAIT_MAX, phase.wait_for(is_ended)) => Err(Refusal::LeaderChanged),
         }
-    }
-
-    /// Waits until it is known whether the cluster has a routing table, and starts one if it can.
-    pub(crate) async fn start_routing_table(&self) -> Result<(), Refusal> {
-        if !self.lock().engine.routes_by_listeners() {
-            return Ok(());
-        }
-        // A new leader has no copy yet, and does not report while its homes resume.
-        let mut lease = self.routing.lease.subscribe();
-        let fetched = timeout(WAIT_MAX, lease.wait_for(Option::is_some)).await.map(drop);
-        fetched.map_err(|_| Refusal::NoLeader)?;
-        self.report_routes().await
     }
 }
 
@@ -298,9 +279,6 @@ impl Call for StoreRoutes {
         let Self { entries } = self;
         let shard = Arc::clone(&session.shard);
         let version = || shard.lock().engine.stored_routes().version();
-        if let Some(check) = shard.pushes.format_check.get().filter(|_| version() == 0) {
-            check(ACCOUNTS_FORMAT).map_err(|_| Refusal::NotSupported)?;
-        }
         let written = session.write_records(|engine, _| {
             let appended = &shard.routing.appended;
             let next = appended.load(Relaxed).max(engine.stored_routes().version()) + 1;

@@ -1,7 +1,7 @@
-//! Forwards the bytes of native, AMQP and MQTT connections to a leader, as release 0.3.0 does.
+//! Forwards the bytes of native, AMQP and MQTT connections to a leader.
 //!
-//! A node uses this while any member runs that release, or if `cluster.keep_connections` is off.
-//! `StreamListener::route` makes that choice. A leader change closes these connections.
+//! A node uses this if `cluster.keep_connections` is off, or until it knows that all members can
+//! store homes. `StreamListener::route` makes that choice. A leader change closes these connections.
 
 use crate::net::acceptor::{Port, Serve};
 use crate::net::linger;
