@@ -133,6 +133,7 @@ pub use session::local::publish::{Backpressure, DestinationId, Outgoing, Publish
 pub use session::local::publish_mode as mode;
 pub use session::local::subscribe::Subscribed;
 pub use session::local::transaction::{Targets, TransactionError};
+pub use session::router::credit::CreditSplit;
 pub use stats::alarm::Alarm;
 pub use stats::components::{Component, Components, Note, Reading};
 pub use stats::histogram::Histogram;

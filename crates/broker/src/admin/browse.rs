@@ -272,7 +272,7 @@ impl Call for Browse<'_> {
         let Self { queue, after, count } = self;
         let after = after.map_or(0, |id| id.seq);
         let (mut messages, next) = session.browse_more(queue, after, count, false).await?;
-        if session.is_sharded() {
+        {
             let state = session.shard.lock();
             for message in &mut messages {
                 if let MessageState::Delivered(id) = &mut message.state {

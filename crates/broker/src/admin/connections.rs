@@ -13,7 +13,6 @@ use crate::jobs::report::Word;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
-use crate::shard::state::State;
 use courant_engine::collections::OrderBy as _;
 use courant_engine::collections::slab;
 use courant_engine::exchange::{Key, Target};
@@ -194,18 +193,6 @@ impl Session {
 }
 
 impl ShardSession {
-    /// Returns the listed ID of the connection that a session of this shard works for. With one
-    /// shard, this is `id` itself.
-    pub(crate) fn connection_id(&self, state: &State, id: SessionId) -> SessionId {
-        if !self.is_sharded() {
-            return id;
-        }
-        match state.outbox_of(id).and_then(|outbox| outbox.origin()) {
-            Some((home, connection)) => listed_id(home, connection),
-            None => listed_id(self.here(), state.engine.connection_of(id)),
-        }
-    }
-
     /// Lists the connections whose slots follow `after`.
     pub(crate) fn sessions(
         &self,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use courant_engine::limits::{POLICIES_COMPILED_BYTES_MAX, POLICIES_MAX};
 use courant_engine::{
-    BindTo, ExchangeExtras, ExchangeOptions, Name, PolicyRule, Refusal, Topology, split_label,
+    BindTo, ExchangeExtras, ExchangeOptions, Name, PolicyRule, Refusal, split_label,
 };
 use serde_bytes::Bytes;
 
@@ -185,20 +185,7 @@ impl ShardSession {
         if extras.arguments.is_some() && self.written_format_or_warn(name).is_err() {
             extras.arguments = None;
         }
-        // An exchange of another shard has no ID here, so its name is stored instead.
-        if let Some(alternate) = options.alternate.filter(|it| !self.is_own(it)) {
-            let request = Topology::DeclareExchange(name, options);
-            self.shard.lock().engine.permit_change(id, &request)?;
-            let old = self.shard.lock().engine.probe_exchange(id, name).map(|it| it.0.alternate);
-            (extras.alternate, options.alternate) = (Name::new(alternate.as_bytes()).ok(), None);
-            let is_same = old.as_ref().is_ok_and(|it| *it == extras.alternate);
-            if !is_same && !Box::pin(self.has_source(alternate)).await {
-                return Err(Refusal::NoSuchExchange);
-            } else if !is_same && old.is_ok() {
-                return Err(Refusal::DeclaredOtherwise);
-            }
-        }
-        let may_end = options.auto_delete && self.shard.has_other_shards();
+        self.name_remote_alternate(name, &mut options, &mut extras).await?;
         loop {
             let written = self.write_records(|engine, effects| {
                 engine.admit_exchange(id, (name, options, &extras), effects)
@@ -209,7 +196,7 @@ impl ShardSession {
             }
             // After the loss of a node, this takes seconds, in which the last binding can end.
             self.report_routes().await?;
-            if is_new || !may_end || self.try_defer_deletion(name).await? {
+            if is_new || !options.auto_delete || self.try_defer_deletion(name).await? {
                 return Ok(is_new);
             }
         }

@@ -15,15 +15,12 @@ impl ShardSession {
     /// Describes the push subscriptions of a queue that this session may see.
     pub(super) async fn explain_pushes(&self, queue: &str) -> Vec<Finding> {
         let (mut pushes, mut findings) = (self.pushes_of(queue), Vec::new());
-        if self.is_sharded() {
-            let missing = Box::pin(self.add_remote_pushes_of(queue, &mut pushes)).await;
-            findings.extend(missing.iter().map(|shard| {
-                let sentence = format!(
-                    "Shard {shard} did not respond, so its push subscriptions are not listed."
-                );
-                Finding::new(sentence, "courant cluster status")
-            }));
-        }
+        let missing = Box::pin(self.add_remote_pushes_of(queue, &mut pushes)).await;
+        findings.extend(missing.iter().map(|shard| {
+            let sentence =
+                format!("Shard {shard} did not respond, so its push subscriptions are not listed.");
+            Finding::new(sentence, "courant cluster status")
+        }));
         let now_ms = self.shard.clock.wall_ms();
         for push in pushes.into_iter().take(EXPLAINED_MAX) {
             let place = self.typed("push", &push.name);

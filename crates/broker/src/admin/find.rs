@@ -35,7 +35,7 @@ impl Session {
         if find.state.as_ref().is_some_and(|it| !STATES.split(", ").any(|state| state == it)) {
             return Err(Refused::bad_option(format!("state must be one of {STATES}")));
         }
-        let start = format!("{}:0:", only.map_or(0, |it| self.owner(it)));
+        let start = format!("{}:0:", self.shards_to_search(only).iter().next().unwrap_or(0));
         let mut parts = find.after.as_ref().unwrap_or(&start).splitn(3, ':');
         let shard = parts.next().and_then(|it| it.parse().ok()).filter(|it| self.shards().has(*it));
         let cursor = shard.zip(parts.next().and_then(|it| it.parse().ok())).zip(parts.next());

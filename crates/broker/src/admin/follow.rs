@@ -18,7 +18,7 @@ use crate::stats::alarm::AlarmSet;
 use courant_engine::collections::OrderBy as _;
 use courant_engine::internal::DELAYED;
 use courant_engine::internal::role::results_queue;
-use courant_engine::partition::{ShardSet, shard_of_seq};
+use courant_engine::partition::shard_of_seq;
 use courant_engine::{MessageId, Refusal};
 use courant_wire::admin::{Find, FindBy, FoundMessage, MessageEvent, MessageStatus};
 use serde::{Deserialize, Serialize};
@@ -149,7 +149,7 @@ impl Session {
         named: Option<&str>,
     ) -> Result<(MessageStatus, bool), Refused> {
         let only = ordinary_queue(named);
-        let shards = only.map_or(self.shards(), |it| ShardSet::of(self.owner(it)));
+        let shards = self.shards_to_search(only);
         let mut repeats = Repeats::start();
         let mut parts = self.router.gather_from(shards, Locate { id, only }.request()).await;
         let has_changed = |it: &(u16, Result<_, _>)| matches!(it.1, Err(Refusal::LeaderChanged));

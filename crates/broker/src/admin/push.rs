@@ -95,9 +95,7 @@ impl ShardSession {
         // hold up other changes.
         let (old, _) = self.changed_push(name, change)?;
         let old_queue = old.and_then(|old| old.queue);
-        if let Some(queue) = change.queue.filter(|queue| !self.is_own(queue))
-            && old_queue.as_deref() != Some(queue)
-        {
+        if let Some(queue) = change.queue.filter(|it| old_queue.as_deref() != Some(it)) {
             Box::pin(self.check_remote_push_queue(name, queue)).await?;
         }
         if let Some((url, sender)) = change.url.zip(self.shard.pushes.sender()) {
@@ -157,8 +155,7 @@ impl ShardSession {
         }
         let new = change.apply(old.as_ref());
         let mut new = new.map_err(|problem| failed(Refusal::BadPush, "set", name, &problem))?;
-        if let Some(queue) = change.queue.filter(|queue| Some(*queue) != old_queue)
-            && self.is_own(queue)
+        if let Some(queue) = self.local_push_queue(change.queue).filter(|it| Some(*it) != old_queue)
         {
             let checked = self.shard.lock().engine.check_push_queue(namespace, queue);
             checked.map_err(|refusal| Refused::about(refusal, queue))?;
@@ -279,7 +276,7 @@ impl ShardSession {
         if !(listed.may_configure && listed.may_read_responses) {
             report.hide_path();
         }
-        if listed.is_queue_missing && report.queue.as_ref().is_some_and(|it| self.is_own(it)) {
+        if listed.is_queue_missing && self.local_push_queue(report.queue.as_deref()).is_some() {
             note_missing_queue(&mut report);
         }
         Some(report)

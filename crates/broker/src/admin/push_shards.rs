@@ -170,6 +170,9 @@ impl ShardSession {
         queue: &str,
         pushes: &mut Vec<PushReport>,
     ) -> ShardSet {
+        if !self.is_sharded() {
+            return ShardSet::NONE;
+        }
         let Ok(asking) = self.detached() else { return self.shards().without(self.here()) };
         let mut missing = ShardSet::NONE;
         for (shard, found) in asking.router.gather(ListQueuePushes { queue }.request()).await {
@@ -207,12 +210,20 @@ impl ShardSession {
         }
     }
 
-    /// Checks the queue of a subscription on the queue's shard.
+    /// Returns a subscription's queue if this shard can check it by itself.
+    pub(super) fn local_push_queue<'a>(&self, queue: Option<&'a str>) -> Option<&'a str> {
+        queue.filter(|it| self.is_own(it))
+    }
+
+    /// Checks the queue of a subscription, if it belongs to another shard.
     pub(crate) async fn check_remote_push_queue(
         &self,
         name: &str,
         queue: &str,
     ) -> Result<(), Refused> {
+        if self.is_own(queue) {
+            return Ok(());
+        }
         match self.probe_push_queue(queue).await {
             Err(refusal @ Refusal::CrossShard) => {
                 let problem = format!(

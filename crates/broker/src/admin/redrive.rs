@@ -19,7 +19,6 @@ use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use crate::shard::Shard;
 use crate::stats::audit::Audit;
-use courant_engine::collections::OrderBy as _;
 use courant_engine::{MessageId, MessageState, Properties, Refusal, RouteBy, Seen};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,9 +28,9 @@ use std::time::Duration;
 /// The most dead letters that one call groups.
 const GROUPED_MAX: usize = 10_000;
 /// The most groups that are returned.
-const GROUPS_MAX: usize = 1_000;
+pub(super) const GROUPS_MAX: usize = 1_000;
 /// The most dead-letter destinations that the shards resolve for each other in one call.
-const DESTINATIONS_MAX: usize = 10_000;
+pub(super) const DESTINATIONS_MAX: usize = 10_000;
 /// The most dead letters in one redrive.
 const CHOSEN_MAX: usize = 100_000;
 /// The number of messages that are looked up per step.
@@ -160,7 +159,7 @@ impl Call for ChooseDeadLetters<'_> {
 /// Returns the destinations of one shard's dead letters.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ListDeadLetterDestinations {
-    max: usize,
+    pub(super) max: usize,
 }
 
 impl Call for ListDeadLetterDestinations {
@@ -183,7 +182,7 @@ impl Call for ListDeadLetterDestinations {
 /// Groups the dead letters of one shard.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct GroupDeadLetters {
-    destinations: Vec<Address>,
+    pub(super) destinations: Vec<Address>,
 }
 
 impl Call for GroupDeadLetters {
@@ -300,41 +299,6 @@ impl Session {
         Ok(())
     }
 
-    /// Groups the dead letters that the session may consume. Also returns whether the result is
-    /// complete, because at most 10,000 messages of each shard are examined, and a shard may be
-    /// unavailable.
-    pub async fn dead_letters(&mut self) -> Result<(Vec<DeadGroup>, bool), Refusal> {
-        if self.is_sharded() {
-            return Box::pin(self.dead_letters_of_all()).await;
-        }
-        self.local_mut().dead_letters_here(&[]).await
-    }
-
-    async fn dead_letters_of_all(&mut self) -> Result<(Vec<DeadGroup>, bool), Refusal> {
-        // A queue does not know that it receives the dead letters of another shard.
-        let max = DESTINATIONS_MAX + 1;
-        let mut all: BTreeSet<_> = self.local().dead_letter_destinations(max).into_iter().collect();
-        let mut is_complete = true;
-        for (_, found) in self.router.gather(ListDeadLetterDestinations { max }.request()).await {
-            is_complete &= found.is_ok();
-            all.extend(found.unwrap_or_default());
-        }
-        is_complete &= all.len() <= DESTINATIONS_MAX;
-        let destinations: Vec<_> = all.into_iter().take(DESTINATIONS_MAX).collect();
-        let (mut groups, has_all) = self.local_mut().dead_letters_here(&destinations).await?;
-        is_complete &= has_all;
-        for (_, found) in self.router.gather(GroupDeadLetters { destinations }.request()).await {
-            let (found, has_all) = found.flatten().unwrap_or_default();
-            groups.extend(found);
-            is_complete &= has_all;
-        }
-        // The groups of a queue come from one shard, and are in order.
-        groups.order_by(|one, other| one.queue.cmp(&other.queue));
-        is_complete &= groups.len() <= GROUPS_MAX;
-        groups.truncate(GROUPS_MAX);
-        Ok((groups, is_complete))
-    }
-
     /// Selects up to 100,000 dead letters of a queue that match `died`. If `messages` is given,
     /// only those are considered.
     pub async fn choose_dead_letters(
@@ -397,7 +361,7 @@ impl Session {
 }
 
 impl ShardSession {
-    fn dead_letter_destinations(&self, max: usize) -> Vec<Address> {
+    pub(super) fn dead_letter_destinations(&self, max: usize) -> Vec<Address> {
         let state = self.shard.lock();
         let all = state.engine.dead_letter_destinations(self.id).into_iter().map(Address::from);
         let distinct: BTreeSet<_> = all.collect();
@@ -416,7 +380,7 @@ impl ShardSession {
     }
 
     /// Groups the dead letters of this shard, including those behind `destinations`.
-    fn dead_letters_here<'a>(
+    pub(super) fn dead_letters_here<'a>(
         &'a mut self,
         destinations: &'a [Address],
     ) -> Boxed<'a, Result<(Vec<DeadGroup>, bool), Refusal>> {

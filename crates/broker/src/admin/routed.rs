@@ -196,6 +196,34 @@ impl Routed<'_> {
         self.0.explain_publishing(to)
     }
 
+    /// Returns the original of each message of a transaction if all are duplicates, once those
+    /// are committed. `source` is the queue of [`Session::commit_in`].
+    #[doc(hidden)]
+    pub async fn committed_originals(
+        self,
+        batch: &[Outgoing<'_>],
+        source: Option<&str>,
+    ) -> Result<Option<Vec<(MessageId, u32)>>, Refusal> {
+        let Self(session) = self;
+        // Without a source, the commit below would not run on the shard of the messages.
+        if batch.is_empty() || source.is_none() && session.is_sharded() {
+            return Ok(None);
+        }
+        let mut found = Vec::with_capacity(batch.len());
+        for message in batch {
+            let Some(original) = session.routed().original_of(message).await else {
+                return Ok(None);
+            };
+            found.push(original);
+        }
+        // The earlier attempt may still be on its way to the disk. This empty commit follows it.
+        let synced = match source {
+            Some(queue) => session.commit_in(&[], queue, &[]).await,
+            None => session.commit(&[], &[]).await,
+        };
+        synced.map(|()| Some(found)).map_err(|error| error.refusal)
+    }
+
     /// See [`Session::original_of`]. This asks only the first shard of the message.
     pub async fn original_of(self, message: &Outgoing<'_>) -> Option<(MessageId, u32)> {
         let shard = self.0.router.way_of(message).await.ok()?.first;

@@ -38,9 +38,7 @@ impl Broker {
         outlet: Box<dyn Outlet>,
     ) -> Result<Session, Refusal> {
         let session = self.attach(namespace, principal, outlet)?;
-        if session.is_at_home() {
-            Box::pin(session.router.admitted()).await?;
-        }
+        Box::pin(session.router.admitted()).await?;
         Ok(session)
     }
 

@@ -279,9 +279,7 @@ impl Broker {
             schedule::thread::run(shard, shutdown, &open_session);
         })?;
         inner.shard.scheduler.register(scheduler);
-        if inner.shard.partition.get().is_some_and(|it| !it.is_home()) {
-            tasks::spawn_on(&inner.runtime, namespaces::reconcile(Arc::downgrade(&inner.shard)));
-        }
+        namespaces::start(&inner.shard);
         table::start(&inner.shard);
         Ok(Self { inner })
     }

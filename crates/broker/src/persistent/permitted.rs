@@ -1,8 +1,6 @@
 //! Supports topic filters that are wider than the permissions of their user.
 
-use crate::persistent::link_end::CheckTopics;
-use crate::persistent::linked::ListTopicKeys;
-use crate::session::call::Call as _;
+use crate::persistent::router::ListTopicKeys;
 use crate::session::local::ShardSession;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,12 +25,8 @@ impl Session {
         &mut self,
         notify: impl Fn(Arc<Principal>) + Send + Sync + 'static,
     ) {
-        if let Some(link) = self
-            .router
-            .link_of_home()
-            .filter(|_| self.local().outbox.on_permissions.get().is_none())
-        {
-            link.notify(&CheckTopics.request());
+        if self.local().outbox.on_permissions.get().is_none() {
+            self.check_topics_at_leader();
         }
         let engine = &mut self.local().shard.lock().engine;
         let Some((user, ..)) = engine.principal_of(self.local().id) else { return };

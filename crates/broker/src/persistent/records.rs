@@ -52,7 +52,7 @@ pub(super) struct Appender {
     pub(super) outbox: Arc<Outbox>,
     /// Set on a node's home, whose leader has the queues.
     pub(super) link: Option<Arc<Link>>,
-    urgency: Urgency,
+    pub(super) urgency: Urgency,
 }
 
 /// The body of a record, and the delivery that is acked with it.
@@ -61,8 +61,8 @@ pub(super) type Body = (ByteBuf, Option<Handle>);
 /// Appends records, and waits for their commit.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StoreRecords<'a> {
-    queue: &'a str,
-    records: Vec<Body>,
+    pub(super) queue: &'a str,
+    pub(super) records: Vec<Body>,
 }
 
 impl Call<Session> for StoreRecords<'_> {
@@ -103,8 +103,8 @@ impl Call<Session> for StoreRecords<'_> {
 /// The home does not wait for this, so an error ends the connection.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct RemoveRecord<'a> {
-    queue: &'a str,
-    id: MessageId,
+    pub(super) queue: &'a str,
+    pub(super) id: MessageId,
 }
 
 impl Call<Session> for RemoveRecord<'_> {
@@ -213,45 +213,25 @@ impl Appender {
 }
 
 impl Session {
-    /// Returns an object that appends records on behalf of this session.
-    pub(super) fn appender(&self) -> Appender {
-        let local = self.local();
-        let (shard, outbox) = (Arc::clone(&local.shard), Arc::clone(&local.outbox));
-        let link = self.router.link_of_home().cloned();
-        Appender { shard, session: local.id, outbox, link, urgency: local.buffers.urgency() }
-    }
-
-    /// Appends a record. It is on disk once [`Session::published`] returns. This fails with
-    /// [`Refusal::DiskFull`] only if the disk's reserve is nearly used up.
-    pub(crate) async fn store_record(
+    /// Does the work of [`Self::store_record`] on the broker that has the queue.
+    pub(super) async fn store_record_here(
         &mut self,
         queue: &str,
         body: &[u8],
         deadline_ms: Option<u64>,
     ) -> Result<MessageId, Refusal> {
-        if self.is_at_home() {
-            let mut stored = self
-                .delegate(StoreRecords { queue, records: vec![(ByteBuf::from(body), None)] })
-                .await??;
-            return stored.pop().ok_or(Refusal::NotSupported)?;
-        }
         let (id, ticket) =
             self.appender().store(NewRecord { queue, body, deadline_ms, ack: None }).await?;
         self.local_mut().last_ticket = ticket;
         Ok(id)
     }
 
-    /// Removes a record. Returns false if the queue does not have it, or does not have it yet. The
-    /// removal is on disk after the next [`Session::sync_settles`].
-    pub(crate) async fn remove_record(
+    /// Does the work of [`Self::remove_record`] on the broker that has the queue.
+    pub(super) async fn remove_record_here(
         &mut self,
         queue: &str,
         id: MessageId,
     ) -> Result<bool, Refusal> {
-        if self.is_at_home() {
-            self.router.notify_until_committed(&RemoveRecord { queue, id }.request());
-            return Ok(true);
-        }
         let leaving = match self.local_mut().take_to_move(queue, id).await {
             Ok(leaving) => Leaving { cause: Cause::Acked, ..leaving },
             Err(Refusal::NoSuchMessage | Refusal::NoSuchQueue | Refusal::BodyUnreadable) => {

@@ -1,10 +1,5 @@
 //! Sends the retained messages that match a new subscription.
-//!
-//! A home makes one call for each step, because a call delays the later requests of its link. The
-//! client may be unable to read on until those have run.
 
-use crate::persistent::link_end::ContinueReplay;
-use crate::persistent::link_end::StartReplay;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +7,8 @@ use courant_engine::{Properties, Refusal};
 use courant_wire::mqtt::request::{is_topic, matches, swap};
 use serde::{Deserialize, Serialize};
 
-use super::{FilterOptions, MqttExtension, Persistent, Retained, RetainedMessage};
-use crate::delivery::outlet::{LiveFormat, LiveMessage, Tag};
+use super::{FilterOptions, MqttExtension, Retained, RetainedMessage};
+use crate::delivery::outlet::{LiveFormat, LiveMessage};
 use crate::memory::SMALL_BYTES_MAX;
 use crate::message::confirm::ConfirmLevel;
 use crate::message::destination::Destination;
@@ -27,17 +22,15 @@ const STEP_BYTES: usize = 32 << 10;
 const PACKET_BYTES: usize = 200;
 /// The longest wait for an empty outbox before the next step.
 const EMPTY_WITHIN: Duration = Duration::from_millis(500);
-/// The most times that a slow subscriber is sent the values that have changed meanwhile.
-const PASSES_MAX: u32 = 8;
 
 /// The state at the moment when subscriptions began to deliver.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct ReplayStart {
     /// The version of the retained messages.
-    version: u64,
+    pub(super) version: u64,
     /// The number of live messages that the client had missed.
-    dropped: u64,
+    pub(super) dropped: u64,
 }
 
 /// A subscription that gets the retained messages.
@@ -51,66 +44,14 @@ pub struct Replay<'a> {
     pub start: ReplayStart,
 }
 
-#[doc(hidden)]
-impl Persistent {
-    /// Call this after the subscriptions exist. Later values reach them like any other message.
-    pub async fn replay_start(&self, session: &mut Session) -> Result<ReplayStart, Refusal> {
-        if session.is_at_home() {
-            return session.router.send_to_leader(&StartReplay).await?;
-        }
-        let retained = self.retained().await?;
-        let _frozen = retained.freeze().await;
-        Ok(ReplayStart { version: retained.version(), dropped: session.live_dropped() })
-    }
-
-    /// Sends the retained messages. `format` encodes those that do not go through the queue, and
-    /// finds their topic in the [`MqttExtension`]. `tag` must be unused.
-    pub async fn replay(
-        &self,
-        session: &mut Session,
-        replay: Replay<'_>,
-        tag: Tag,
-        format: Arc<dyn LiveFormat>,
-    ) -> Result<(), Refusal> {
-        let link = session.router.link_of_home().cloned();
-        link.as_ref().inspect(|it| it.set_format(tag, Some(Arc::clone(&format))));
-        let mut step = Step { replay, newer_than: 0, after: String::new() };
-        for _ in 0..PASSES_MAX {
-            loop {
-                let next = match link {
-                    Some(_) => {
-                        session
-                            .router
-                            .send_to_leader(&ContinueReplay { step: step.clone(), tag })
-                            .await??
-                    }
-                    None => step.run(self.retained().await?, session, &*format).await?,
-                };
-                let Some(after) = next else { break };
-                step.after = after;
-                await_reader(session).await?;
-            }
-            // A client that was slow has missed changes of the topics that it already had.
-            let (before, start) = (step.replay.start, self.replay_start(session).await?);
-            if start.dropped <= before.dropped {
-                break;
-            }
-            let replay = Replay { start, ..replay };
-            step = Step { replay, newer_than: before.version, after: String::new() };
-        }
-        link.inspect(|it| it.set_format(tag, None));
-        Ok(())
-    }
-}
-
 /// Sends the next matching messages that are newer than one version, up to that of the start.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Step<'a> {
     #[serde(borrow)]
-    replay: Replay<'a>,
-    newer_than: u64,
+    pub(super) replay: Replay<'a>,
+    pub(super) newer_than: u64,
     /// The last topic that has been looked at. It is empty at the start.
-    after: String,
+    pub(super) after: String,
 }
 
 impl Step<'_> {
@@ -221,7 +162,7 @@ impl Step<'_> {
 }
 
 /// Waits until the outbox has capacity for both retained and new messages.
-async fn await_reader(session: &Session) -> Result<(), Refusal> {
+pub(super) async fn await_reader(session: &Session) -> Result<(), Refusal> {
     // There may be very many steps, and other clients need the thread too.
     tokio::task::yield_now().await;
     let outbox = &session.local().outbox;

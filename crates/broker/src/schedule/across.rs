@@ -144,14 +144,17 @@ impl ShardSession {
     }
 
     /// Runs a schedule on request. The session of a link does not reach other shards by itself.
-    pub(crate) async fn run_now_across(
-        &self,
+    pub(crate) async fn run_now(
+        &mut self,
         definition: &Definition,
         body: &[u8],
         run: Run,
     ) -> Result<(), Refusal> {
+        if !self.is_sharded() {
+            return self.run_alone(definition, body, run).await;
+        }
         self.may_publish(definition.to())?;
-        self.detached()?.run_across((definition, body), run, &mut Sent::default()).await
+        Box::pin(self.detached()?.run_across((definition, body), run, &mut Sent::default())).await
     }
 }
 

@@ -161,16 +161,25 @@ impl Call for RunSchedule<'_> {
         let body = session.template_of(&schedule).await.map_err(about)?;
         let name = Name::new(name.as_bytes()).map_err(|_| about(Refusal::BadName))?;
         let run = Run { namespace, name, done_ms: 0, ran_ms: session.shard.clock.wall_ms() };
-        if session.is_sharded() {
-            let done = Box::pin(session.run_now_across(&definition, &body, run)).await;
-            return done.map_err(|refusal| Refused::about(refusal, &definition.name));
-        }
-        let to = session.destination(definition.to());
-        let (mut headers, times) = (Vec::new(), (run.ran_ms, session.now_ms()));
-        let (properties, payload) = message_of(&body, &definition, times, &mut headers);
+        let done = session.run_now(&definition, &body, run).await;
+        done.map_err(|refusal| Refused::about(refusal, &definition.name))
+    }
+}
+
+impl ShardSession {
+    /// Does the work of [`Self::run_now`] on a broker without other shards.
+    pub(super) async fn run_alone(
+        &mut self,
+        definition: &Definition,
+        body: &[u8],
+        run: Run,
+    ) -> Result<(), Refusal> {
+        let to = self.destination(definition.to());
+        let (mut headers, times) = (Vec::new(), (run.ran_ms, self.now_ms()));
+        let (properties, payload) = message_of(body, definition, times, &mut headers);
         let outgoing = outgoing(to, &properties, payload);
-        let done = session.publish_with(&[outgoing], With::Run(run)).await;
-        done.map_err(|undone| Refused::about(undone.refusal, &definition.name))?;
-        session.outbox.committed(session.last_ticket).await.map_err(about)
+        let done = self.publish_with(&[outgoing], With::Run(run)).await;
+        done.map_err(|undone| undone.refusal)?;
+        self.outbox.committed(self.last_ticket).await
     }
 }

@@ -6,7 +6,7 @@ use crate::message::destination::Destination;
 use crate::stats::Stats;
 use courant_engine::partition::ShardSet;
 use courant_engine::{
-    BindTo, ExchangeKind, ExchangeOptions, Operation, Principal, QueueOptions, Refusal,
+    BindTo, ExchangeKind, ExchangeOptions, Operation, Principal, QueueOptions, Refusal, Selector,
 };
 use std::sync::Arc;
 
@@ -15,6 +15,13 @@ impl Session {
     /// not exist. Exchanges, topic patterns and reserved names are never missing in this sense.
     pub fn is_missing(&self, what: Destination<'_>, operation: Operation) -> bool {
         self.local().is_missing(what, operation)
+    }
+
+    /// Returns false if [`Self::is_missing`] is known to be false without waiting. Otherwise, ask
+    /// [`Self::routed`].
+    #[doc(hidden)]
+    pub fn may_be_missing(&self, what: Destination<'_>, operation: Operation) -> bool {
+        self.is_sharded() || self.is_missing(what, operation)
     }
 
     /// Returns true if the broker is one of several shards.
@@ -55,6 +62,27 @@ impl Session {
     /// Returns the shard on which an operation on a name runs.
     pub fn owner(&self, name: &str) -> u16 {
         self.router.owner(name)
+    }
+
+    /// Returns true if a delivery is from another shard. [`Self::settle`] then reports success
+    /// without waiting for the result, which [`Self::settle_checked`] does.
+    #[inline]
+    pub fn is_elsewhere(&self, selector: Selector) -> bool {
+        self.router.is_elsewhere(selector)
+    }
+
+    /// Returns true if [`Self::is_elsewhere`] is true for any of these deliveries.
+    #[inline]
+    pub fn is_any_elsewhere(&self, selectors: impl Iterator<Item = Selector>) -> bool {
+        self.router.is_any_elsewhere(selectors)
+    }
+
+    /// Returns true if [`Self::settle`] has the results for these deliveries at once. Otherwise,
+    /// they are pending until [`Self::settle_checked`] has waited for them.
+    #[doc(hidden)]
+    #[inline]
+    pub fn are_results_ready(&self, selectors: impl Iterator<Item = Selector>) -> bool {
+        !self.router.is_any_elsewhere(selectors)
     }
 
     /// Waits until the other shards have handled all requests so far, and have sent the deliveries

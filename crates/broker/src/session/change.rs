@@ -19,8 +19,6 @@ use futures_util::FutureExt as _;
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::Ordering;
 
-/// The most generated names that are tried. A shard that is being added owns none.
-const NAMES_MAX: usize = 1000;
 /// The longest chain of deletions for which a request waits.
 const CASCADE_MAX: usize = 5;
 
@@ -39,13 +37,11 @@ impl Session {
         self.local_mut().commit_deletions()
     }
 
-    /// Like `change`, for an internal queue. The change may not take effect before
-    /// [`Self::finish_changes`], so that several can share a sync.
-    #[doc(hidden)]
-    pub async fn start_change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
-        if self.is_sharded() {
-            return self.router.call(ChangeTopology { change: request.into() }).await?;
-        }
+    /// Does the work of [`Self::start_change`] on a broker without other shards.
+    pub(crate) async fn start_change_alone(
+        &mut self,
+        request: Topology<'_>,
+    ) -> Result<(), Refusal> {
         let mut audit = Audit::new(&self.local().reporter.party);
         match self
             .local_mut()
@@ -156,11 +152,8 @@ impl Session {
 }
 
 impl ShardSession {
-    /// Makes a change whose name belongs to this shard, and waits until it is committed.
-    pub(crate) async fn make_change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
-        if self.is_sharded() {
-            return self.change_among_shards(request).await;
-        }
+    /// Does the work of [`Self::make_change`] on a broker without other shards.
+    pub(crate) async fn change_alone(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
         if let Topology::Bind { exchange, to, .. } = request {
             self.provide_own(exchange).await?;
             if let BindTo::Exchange(name) = to {
@@ -303,7 +296,7 @@ impl ShardSession {
                         for record in &records {
                             // The copy of another shard's exchange is not a user's change.
                             let is_copy = match record {
-                                Record::ExchangeDeclared { name, .. } => !it.is_own(name),
+                                Record::ExchangeDeclared { name, .. } => it.is_copy(name),
                                 _ => matches!(record, Record::ExchangeDeleted { .. }),
                             };
                             audit.add(state.engine.audited(record).filter(|_| !is_copy));
@@ -318,24 +311,6 @@ impl ShardSession {
         });
         let (ticket, has_any) = appended.await?;
         audit.end(self.outbox.committed(ticket).await).map(|()| has_any)
-    }
-
-    /// Generates a queue name that is not in use and will never be generated again.
-    pub(crate) fn give_queue_name(&self) -> String {
-        let home = self.shard.partition.get().filter(|it| it.is_home());
-        let suffix = home.map(|it| format!(".{:x}", it.shards.node())).unwrap_or_default();
-        let generate = || self.shard.lock().engine.give_queue_name() + &suffix;
-        let mut names = std::iter::repeat_with(generate).take(NAMES_MAX);
-        names.find(|it| self.suits_new_queue(it)).unwrap_or_else(generate)
-    }
-
-    /// Returns true if a generated name belongs to this shard, or on a home to one with a leader.
-    pub(crate) fn suits_new_queue(&self, name: &str) -> bool {
-        let namespace = &self.reporter.party.namespace;
-        match self.shard.partition.get().filter(|it| it.is_home()) {
-            Some(home) => self.has_leader(home.owner(namespace, name)),
-            None => self.shard.lock().engine.check_new_name(namespace, name).is_ok(),
-        }
     }
 }
 
@@ -364,7 +339,7 @@ fn may_remove(
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct ChangeTopology<'a> {
     #[serde(borrow)]
-    change: SentTopology<'a>,
+    pub(crate) change: SentTopology<'a>,
 }
 
 impl Call for ChangeTopology<'_> {

@@ -32,19 +32,6 @@ impl Session {
         self.router.deliver_as_stream();
     }
 
-    /// Returns true if a delivery is from another shard. [`Self::settle`] then reports success
-    /// without waiting for the result, which [`Self::settle_checked`] does.
-    #[inline]
-    pub fn is_elsewhere(&self, selector: Selector) -> bool {
-        self.router.is_elsewhere(selector)
-    }
-
-    /// Returns true if [`Self::is_elsewhere`] is true for any of these deliveries.
-    #[inline]
-    pub fn is_any_elsewhere(&self, selectors: impl Iterator<Item = Selector>) -> bool {
-        self.router.is_any_elsewhere(selectors)
-    }
-
     /// Like [`Self::settle_with_reason`], but waits for the results on other shards.
     pub async fn settle_checked(
         &mut self,

@@ -5,7 +5,6 @@ use super::call::{Call, Place, Repeat};
 use super::local::{PAGE_PATIENCE, ShardSession, page_loaded};
 use crate::limits::SHARD;
 use crate::stats::Stats;
-use courant_engine::partition::shard_of_seq;
 use courant_engine::queue::chunks::Position;
 use courant_engine::{Lease, MessageId, Operation, Refusal, Verdict};
 use serde::{Deserialize, Serialize};
@@ -179,7 +178,7 @@ impl Call for AcknowledgeUpTo<'_> {
     async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, last } = self;
         // A higher number from another shard would acknowledge the whole queue.
-        if last.shard != SHARD || session.is_sharded() && shard_of_seq(last.seq) > session.here() {
+        if last.shard != SHARD || session.is_beyond_shard(last.seq) {
             return Err(Refusal::NoSuchMessage);
         }
         let shard = Arc::clone(&session.shard);

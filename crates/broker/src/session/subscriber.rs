@@ -6,11 +6,9 @@
 use super::Session;
 use super::call::{Call, Place, Repeat};
 use super::local::ShardSession;
-use courant_engine::exchange::{ALL_TOPICS, has_wildcard, provided};
+use courant_engine::exchange::{ALL_TOPICS, has_wildcard};
 use courant_engine::internal::role::subscriber_queue;
-use courant_engine::{
-    BindTo, ExchangeOptions, Operation, QueueOptions, QueuePolicies, Refusal, Topology,
-};
+use courant_engine::{BindTo, Operation, QueueOptions, QueuePolicies, Refusal, Topology};
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 use std::sync::Arc;
@@ -144,15 +142,6 @@ impl Session {
         self.local().is_topic_pattern(topic)
     }
 
-    /// Creates `exchange` if it is a built-in exchange, which clients do not have to declare.
-    pub async fn provide(&mut self, exchange: &str) -> Result<(), Refusal> {
-        let Some(kind) = provided(exchange) else { return Ok(()) };
-        if self.is_own(exchange) && self.has_exchange(exchange) {
-            return self.local_mut().provide_own(exchange).await;
-        }
-        self.change(Topology::DeclareExchange(exchange, ExchangeOptions::of(kind))).await
-    }
-
     /// Creates a durable subscriber of a topic or exchange, or verifies that it exists with the
     /// same settings. From then on, its queue keeps the messages that match `key`.
     pub async fn declare_subscriber(
@@ -240,22 +229,8 @@ impl ShardSession {
     ) -> Result<(&'a str, &'a [u8]), Refusal> {
         let is_pattern = key.is_empty() && self.is_topic_pattern(name);
         let place = if is_pattern { (ALL_TOPICS, name.as_bytes()) } else { (name, key) };
-        if place.0 == ALL_TOPICS && self.is_sharded() {
-            Box::pin(self.subscribe_to_topics(place.1)).await?;
-        } else {
-            self.provide_own(place.0).await?;
-        }
+        self.provide_source(place.0, place.1).await?;
         Ok(place)
-    }
-
-    /// Creates an exchange of this shard if it is built in.
-    pub(crate) async fn provide_own(&mut self, exchange: &str) -> Result<(), Refusal> {
-        let Some(kind) = provided(exchange) else { return Ok(()) };
-        let request = Topology::DeclareExchange(exchange, ExchangeOptions::of(kind));
-        if self.is_sharded() && !(self.is_own(exchange) && self.has_exchange(exchange)) {
-            return self.change_among_shards(request).await;
-        }
-        self.change_one(request).await
     }
 
     /// Creates a durable subscriber unless it exists with any settings. Returns its queue's name.

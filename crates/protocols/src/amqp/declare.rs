@@ -127,11 +127,10 @@ async fn extras_of(session: &mut Session, name: &str) -> Result<Option<ExchangeE
     }
 }
 
-/// Creates an exchange if it is one of the [`BUILT_IN`] ones and belongs to another shard.
-pub(super) async fn provide_remote(session: &mut Session, name: &str) -> Result<(), Problem> {
-    let is_remote = BUILT_IN.contains(&name) && !session.is_own(name);
-    if is_remote && session.exchange_of_stopped_shard(name, None).is_none() {
-        Box::pin(session.provide(name)).await.map_err(|it| Problem::about(it, name))?;
+/// Creates an exchange if it is one of the [`BUILT_IN`] ones, and the handshake has not.
+pub(super) async fn provide_built_in(session: &mut Session, name: &str) -> Result<(), Problem> {
+    if BUILT_IN.contains(&name) {
+        session.provide_on_use(name).await.map_err(|it| Problem::about(it, name))?;
     }
     Ok(())
 }
@@ -228,7 +227,7 @@ pub(crate) async fn binding(
         Resource::Queue(name) => BindTo::Queue(name),
         _ => not_default(to.name()).map(|()| BindTo::Exchange(to.name()))?,
     };
-    provide_remote(session, from).await?;
+    provide_built_in(session, from).await?;
     let kind = session.routed().exchange_kind(from, target).await;
     let (nested, mut encoded) = (nested_values(arguments), Vec::new());
     let (rule, label) = if kind == Some(ExchangeKind::Headers) {

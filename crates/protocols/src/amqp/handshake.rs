@@ -342,11 +342,10 @@ impl Greeting<'_> {
         })?;
         self.waits_for_log = true;
         for exchange in super::declare::BUILT_IN {
-            if session.is_own(exchange)
-                && session.inspect_exchange(exchange) == Err(Refusal::NoSuchExchange)
-            {
-                session.provide(exchange).await.map_err(|it| Problem::about(it, exchange))?;
-            }
+            session
+                .provide_in_advance(exchange)
+                .await
+                .map_err(|it| Problem::about(it, exchange))?;
         }
         let _ = line.first.set(Arc::downgrade(session.outbox()));
         let mut ok = Vec::new();

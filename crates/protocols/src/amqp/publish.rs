@@ -69,17 +69,10 @@ fn is_returned(publish: &Publish<'_>) -> bool {
             && publish.key.starts_with(REPLY_ADDRESS_PREFIX.as_bytes()))
 }
 
-/// Returns true for a built-in exchange that its shard may not have created yet. It has no bindings
-/// in that case.
-fn is_created_on_use(session: &Session, exchange: &str) -> bool {
-    session.is_sharded() && BUILT_IN.contains(&exchange)
-}
-
-fn failure_of(session: &Session, refusal: Refusal, publish: &Publish<'_>) -> Failure {
+fn failure_of(refusal: Refusal, publish: &Publish<'_>) -> Failure {
     match refusal {
-        Refusal::NoSuchExchange if is_created_on_use(session, publish.exchange) => {
-            Failure::Unroutable
-        }
+        // A built-in exchange has no bindings until it is created.
+        Refusal::NoSuchExchange if BUILT_IN.contains(&publish.exchange) => Failure::Unroutable,
         Refusal::NoSuchQueue | Refusal::BadName if publish.exchange.is_empty() => {
             Failure::Unroutable
         }
@@ -159,9 +152,7 @@ impl Channel {
     ) -> Result<Option<Targets>, Problem> {
         let session = &self.session;
         match session.find_targets(to, properties) {
-            Err(Refusal::NoSuchExchange) if is_created_on_use(session, session.name_of(to)) => {
-                Ok(None)
-            }
+            Err(Refusal::NoSuchExchange) if BUILT_IN.contains(&session.name_of(to)) => Ok(None),
             Err(refusal @ (Refusal::NoSuchExchange | Refusal::ExchangeInternal)) => {
                 Err(self.session.rejection(to, refusal).into())
             }
@@ -245,8 +236,7 @@ impl Channel {
                 return Err(Problem::about(refusal, ""));
             };
             let message = received.remove(place);
-            if !matches!(failure_of(&self.session, refusal, &message.publish), Failure::Unroutable)
-            {
+            if !matches!(failure_of(refusal, &message.publish), Failure::Unroutable) {
                 return Err(self.session.rejection(to, refusal).into());
             }
             if !is_returned(&message.publish) {
@@ -313,7 +303,7 @@ impl<'o> Answers<'o> {
             Ok(Published { is_unroutable: true, .. }) => Some(Failure::Unroutable),
             Ok(_) => session.is_partial(index).then_some(Failure::Nacked),
             Err(refusal) => {
-                let failure = failure_of(session, refusal, &incoming().publish);
+                let failure = failure_of(refusal, &incoming().publish);
                 let is_told = match failure {
                     Failure::ClosesChannel => return Err(session.rejection(to, refusal).into()),
                     Failure::Unroutable => is_returned(&incoming().publish),

@@ -105,7 +105,7 @@ impl Channel {
             [0, 1, 2, 3, 4].map(|nth| bits.is_set(nth));
         let name = &*one_line(name);
         not_default(name)?;
-        declare::provide_remote(&mut self.session, name).await?;
+        declare::provide_built_in(&mut self.session, name).await?;
         if !is_passive {
             let flags = (is_durable, auto_delete, is_internal);
             declare::exchange(&mut self.session, (name, kind), flags, *arguments).await?;

@@ -197,10 +197,12 @@ impl Protocol {
     }
 
     async fn adapter(self, port: Port, broker: Broker, options: &NativeOptions) -> Arc<dyn Serve> {
+        let is_home = broker.is_home();
         let door = Door::behind(Gate::on(port, broker), options);
         match self {
             Self::Native => Arc::new(door),
             Self::Amqp { says_courant } => amqp::adapter(door, says_courant),
+            Self::Mqtt if is_home => mqtt::home_adapter(door),
             Self::Mqtt => mqtt::adapter(door).await,
         }
     }

@@ -1,6 +1,6 @@
 //! Ends a connection: stores its unacked deliveries, or ends its session, and publishes its will.
 
-use courant::persistent::SentDelivery;
+use courant::persistent::{Departure, Remains};
 use courant::{Refusal, Verdict};
 
 use super::deliveries::OWN;
@@ -30,57 +30,23 @@ impl Handler {
             self.session.set_credit(Some(0), None);
             self.session.settle(&done, &mut Vec::new());
         }
-        // On a home, the client ID is free as soon as the session has ended.
-        let is_at_home = self.session.is_at_home();
-        if !is_at_home {
-            self.end_session();
-        }
-        let stored = self.store_session(unacked).await;
-        if is_at_home {
-            self.end_session();
-            self.session.close_and_wait().await;
-        }
-        if let Err(refusal) = stored
+        let remains = if self.state.is_persistent() && self.expiry_s == 0 {
+            let groups = self.subscriptions.keys().filter_map(|it| self.door.group_of(it));
+            Remains::Nothing(groups.collect())
+        } else {
+            Remains::Session(unacked)
+        };
+        let will = if is_shutdown { None } else { self.take_will() };
+        let leave_will = || will.into_iter().for_each(|leave| leave());
+        let departure = Departure { is_lost: self.is_lost, remains };
+        let (client, queue_of) =
+            ((&mut self.session, &mut self.state), |it: &str| self.door.group_of(it));
+        if let Err(refusal) =
+            self.door.state.close_client(client, departure, &queue_of, leave_will).await
             && !refusal.is_shutdown()
         {
             let (client_id, reason) = (&*self.client_id, refusal.explain(self.state.queue()));
             tracing::warn!(client_id, reason, "cannot update an MQTT session");
         }
-        // The leader publishes the wills of a home.
-        if let Some(will) = self.will.take().filter(|_| !is_shutdown && !is_at_home) {
-            self.leave_will(will);
-        }
-    }
-
-    fn end_session(&mut self) {
-        if self.is_lost {
-            self.session.close_lost();
-        } else {
-            self.session.close();
-        }
-    }
-
-    /// Deletes a session that ends with its connection, or else stores the unacked deliveries.
-    async fn store_session(&mut self, unacked: Vec<SentDelivery>) -> Result<(), Refusal> {
-        let is_ended = self.state.is_persistent() && self.expiry_s == 0;
-        if !is_ended && !self.state.differs_from_unacked(&unacked) {
-            return Ok(());
-        }
-        let mut writer;
-        let session = if self.session.is_at_home() {
-            self.session.set_credit(Some(0), None);
-            &mut self.session
-        } else {
-            writer = self.door.state.writer_for(&self.state)?;
-            writer.session()
-        };
-        if !is_ended {
-            return self.state.save_unacked(session, unacked).await;
-        }
-        self.state.delete(session).await?;
-        for filter in std::mem::take(&mut self.subscriptions).into_keys() {
-            self.leave_group(&filter).await?;
-        }
-        Ok(())
     }
 }

@@ -73,8 +73,8 @@ pub(super) struct State {
     last_id: u16,
     /// The most deliveries that the client accepts at a time.
     window: u32,
-    /// The number of shards that share the window. It is 0 without sharding.
-    pub(super) shards: u32,
+    /// Converts the free part of the window into a prefetch.
+    pub(super) split: courant::CreditSplit,
     /// The deliveries that count toward the window, and those of them that no queue counts.
     in_flight: u32,
     unleased: u32,
@@ -325,8 +325,7 @@ impl State {
         }
         let withheld = u32::try_from(self.withheld.len()).unwrap_or(u32::MAX);
         let free = self.window.saturating_sub(self.unleased);
-        let part = if self.shards > 1 { (free / self.shards).max(free.min(1)) } else { free };
-        part.saturating_add(withheld)
+        self.split.prefetch_for(free).saturating_add(withheld)
     }
 
     /// Returns the client's Receive Maximum.

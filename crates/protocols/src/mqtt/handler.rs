@@ -61,9 +61,6 @@ pub(super) struct Handler {
     pub(super) unreleased: HashMap<u16, SmallVec<[MessageId; 1]>>,
     /// Whether a `QoS` 2 message has been rejected on this connection.
     pub(super) has_rejected: bool,
-    /// Set while a message that the other shards have accepted waits for this one. It is true if
-    /// they routed the message.
-    pub(super) forwarded: Option<bool>,
 
     /// Topics by the numbers that the client gave them.
     pub(super) aliases: Vec<Option<Arc<str>>>,
@@ -238,13 +235,8 @@ impl Handler {
     /// packets share the sync.
     async fn release(&mut self, id: u16) -> Result<(), Refusal> {
         let (forwarding, copies) = (self.state.take_forwarding(id), self.unreleased.remove(&id));
-        // A home does not learn that a record was too new to be removed.
-        if self.session.is_at_home() {
-            self.session.published().await?;
-        }
-        for record in forwarding.iter().chain(copies.iter().flatten()) {
-            self.state.remove_delivery(&mut self.session, Some(*record)).await?;
-        }
+        let records = forwarding.iter().chain(copies.iter().flatten()).copied();
+        self.state.remove_released(&mut self.session, records).await?;
         let ticket = self.session.settles_logged().await?;
         self.complete(id, forwarding.is_some() || copies.is_some(), Some(ticket));
         Ok(())

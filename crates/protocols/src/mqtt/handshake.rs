@@ -168,7 +168,7 @@ fn agree(door: &MqttDoor, connect: &Connect<'_>, is_bridge: bool) -> Agreed {
         aliases_max: aliases_max.unwrap_or(0).min(ALIAS_MAX),
         wants_reasons: connect.version == Version::V5 && number(id::PROBLEM_INFORMATION) != Some(0),
         is_bridge,
-        is_at_home: door.door.gate.broker.is_home(),
+        redirects: door.redirects,
         clock: door.state.clock(),
     }
 }
@@ -262,7 +262,6 @@ async fn open(
         sys: None,
         unreleased: HashMap::new(),
         has_rejected: false,
-        forwarded: None,
         aliases: Vec::new(),
         publisher: Publisher::default(),
         stalled: None,

@@ -24,7 +24,6 @@ mod publish;
 mod recorder;
 mod resume;
 mod retained;
-mod shards;
 mod share;
 mod subscribe;
 mod sys;
@@ -74,6 +73,8 @@ struct MqttDoor {
     /// The number in the last generated client ID. It starts at random, to differ between nodes.
     last_id: AtomicU64,
     namespace: String,
+    /// Whether a shutdown tells MQTT 5 clients to use another server.
+    redirects: bool,
 }
 
 impl Adapter for MqttDoor {
@@ -89,7 +90,7 @@ impl Adapter for MqttDoor {
 }
 
 impl MqttDoor {
-    fn new(door: Arc<Door>, namespace: &str) -> Arc<Self> {
+    fn new(door: Arc<Door>, namespace: &str, redirects: bool) -> Arc<Self> {
         let (broker, will_turns) = (&door.gate.broker, tokio::sync::Semaphore::new(16));
         let (state, others, sys) =
             (broker.persistent_in(namespace), Mutex::default(), Sys::default());
@@ -102,11 +103,8 @@ impl MqttDoor {
             sys,
             last_id,
             namespace: namespace.into(),
+            redirects,
         })
-    }
-
-    fn is_sharded(&self) -> bool {
-        self.door.gate.broker.partition().is_some_and(|(_, count)| count > 1)
     }
 
     /// Returns the queue of a filter's group, or `None` if the filter is not shared.
@@ -119,7 +117,7 @@ impl MqttDoor {
         let mut others = self.others.lock();
         let known = others.get(namespace).and_then(Weak::upgrade);
         known.or_else(|| (namespace == "/").then(|| Arc::clone(self))).unwrap_or_else(|| {
-            let new = Self::new(Arc::clone(&self.door), namespace);
+            let new = Self::new(Arc::clone(&self.door), namespace, self.redirects);
             others.retain(|_, it| it.strong_count() > 0);
             others.insert(namespace.to_owned(), Arc::downgrade(&new));
             new
@@ -184,15 +182,17 @@ pub async fn listen(broker: Broker, options: MqttOptions) -> io::Result<Listenin
 /// Returns the adapter that serves a listener's connections. This publishes the stored wills, so it
 /// must run once per broker.
 pub(crate) async fn adapter(door: Door) -> Arc<dyn Serve> {
-    let door = MqttDoor::new(Arc::new(door), "/");
-    if door.door.gate.broker.is_home() {
-        return door;
-    }
+    let door = MqttDoor::new(Arc::new(door), "/", false);
     for namespace in door.state.namespaces() {
         recover(door.of(&namespace)).await;
     }
     door.state.set_adapter(Arc::downgrade(&door) as Weak<MqttDoor>);
     door
+}
+
+/// Returns the adapter of a node's home. The wills are left to the adapter of the leader.
+pub(crate) fn home_adapter(door: Door) -> Arc<dyn Serve> {
+    MqttDoor::new(Arc::new(door), "/", true)
 }
 
 /// Publishes the stored wills of a namespace, and starts to update the lifetimes of its sessions.

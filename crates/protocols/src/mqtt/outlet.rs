@@ -37,7 +37,7 @@ pub(super) struct Agreed {
     /// Whether it is a Mosquitto bridge.
     pub(super) is_bridge: bool,
     /// Whether other nodes can take the client when this one stops.
-    pub(super) is_at_home: bool,
+    pub(super) redirects: bool,
     pub(super) clock: DeadlineClock,
 }
 
@@ -95,7 +95,7 @@ impl Agreed {
         // "Server unavailable" is valid only in CONNACK.
         let reason = if reason == reason::UNAVAILABLE { reason::BUSY } else { reason };
         if self.version == Version::V5 {
-            let is_redirected = self.is_at_home && reason == reason::SHUTTING_DOWN;
+            let is_redirected = self.redirects && reason == reason::SHUTTING_DOWN;
             let reason = if is_redirected { reason::USE_ANOTHER_SERVER } else { reason };
             let start = out.len();
             reply::disconnect(out, reason, Problem::excerpt(text));

@@ -4,16 +4,15 @@ use super::handler::Handler;
 use super::message::{PublishProperties, outgoing};
 use super::outlet::Agreed;
 use super::problem::Problem;
-use super::retained;
+use super::retained::Forms;
 use super::topic::{self, QUEUE};
 use crate::net::protocol::{Stop, Wait};
-use crate::publish::{self, Batch, Outcome, Reports};
+use crate::publish::{Batch, Outcome, Reports};
 use crate::status::Status;
-use courant::convert::properties::properties_of;
 use courant::mode::PartialDelivery;
+use courant::persistent::{Attempt, SingleMessage};
 use courant::{
-    ConfirmLevel, Confirms, Destination, DestinationId, MessageId, Outgoing, Published, Refusal,
-    Retry, Session, Ticket,
+    ConfirmLevel, Confirms, Destination, DestinationId, MessageId, Refusal, Retry, Session, Ticket,
 };
 use courant_wire::mqtt::property::id;
 use courant_wire::mqtt::{PacketKind, Publish, Version, WireError, reason, reply};
@@ -38,9 +37,6 @@ pub(super) struct Receipt {
     pub(super) qos: u8,
     pub(super) id: u16,
 }
-
-/// The result of publishing a single message. After a wait, it has to be tried again.
-pub(super) type Attempt = Result<Result<(), Wait>, Problem>;
 
 impl Handler {
     /// The topic of a message, which may be known by a number.
@@ -110,7 +106,7 @@ impl Handler {
     }
 
     /// Replies to a single message. `stored` is a further commit that the reply has to wait for.
-    pub(super) fn answer_one(
+    fn answer_one(
         &mut self,
         publish: &Publish<'_>,
         to: DestinationId,
@@ -153,7 +149,7 @@ impl Handler {
         }
         super::message::check_properties(publish)?;
         if publish.is_retained
-            || self.keeps_copy(publish) && self.door.is_sharded()
+            || self.keeps_copy(publish) && !self.session.can_batch_copies()
             || qos == 2 && self.unreleased.contains_key(&id)
         {
             return Ok(Some(Stop::Command(bytes)));
@@ -182,8 +178,11 @@ impl Handler {
         Ok(None)
     }
 
-    /// Handles a PUBLISH that cannot be part of a batch.
-    pub(super) async fn run_publish(&mut self, publish: Publish<'_>) -> Attempt {
+    /// Handles a PUBLISH that cannot be part of a batch. After a wait, it has to be tried again.
+    pub(super) async fn run_publish(
+        &mut self,
+        publish: Publish<'_>,
+    ) -> Result<Result<(), Wait>, Problem> {
         let alias = self.topic_of(&publish)?;
         let topic = alias.as_deref().unwrap_or(publish.topic);
         if publish.qos == 2 && self.unreleased.contains_key(&publish.id) {
@@ -195,13 +194,47 @@ impl Handler {
             return Ok(Ok(()));
         }
         self.set_guarantee(publish.qos > 0);
-        // A message for a queue is not retained, and the session keeps no copy of it.
-        let is_stored =
-            (publish.is_retained || self.keeps_copy(&publish)) && !topic.starts_with(QUEUE);
-        if is_stored && self.door.is_sharded() {
-            return Box::pin(self.publish_local_last(publish, topic)).await;
+        let to = self.destination(topic, publish.qos);
+        let (outcome, stored) = match self.publish_single(to, &Publish { topic, ..publish }).await {
+            Ok(Attempt::Done { outcome, stored }) => (outcome, stored),
+            Ok(Attempt::Pause) => return Ok(Err(Wait::Pause)),
+            Ok(Attempt::AwaitRoom) => return Ok(Err(Wait::Room)),
+            Err(refusal @ Refusal::QueueFull) => {
+                self.session.reporter().dropped("retained-limit", topic, 1);
+                return Err(Problem { text: RETAINED_FULL.to_owned(), ..refusal.into() });
+            }
+            Err(refusal) => return Err(Problem::about(refusal, topic)),
+        };
+        self.answer_one(&publish, to, outcome, stored)?;
+        // No PUBREL follows an error.
+        if self.keeps_copy(&publish)
+            && !self.unreleased.contains_key(&publish.id)
+            && let Some(record) = self.state.take_forwarding(publish.id)
+        {
+            self.state.note_released(&mut self.session, &[record]).await?;
         }
-        self.publish_one(publish, topic, false).await
+        Ok(Ok(()))
+    }
+
+    /// Returns true if the session keeps a copy of a message until its PUBREL.
+    #[inline]
+    fn keeps_copy(&self, publish: &Publish<'_>) -> bool {
+        publish.qos == 2 && self.state.is_persistent()
+    }
+
+    async fn publish_single(
+        &mut self,
+        to: DestinationId,
+        publish: &Publish<'_>,
+    ) -> Result<Attempt, Refusal> {
+        let (forms, mut headers) = (Forms::of(publish), Default::default());
+        let properties = forms.properties(&mut headers, self.session.now());
+        let (message, retain) = properties.message(to, publish);
+        // The session keeps no copy of a message for a queue.
+        let has_copy = self.keeps_copy(publish) && !publish.topic.starts_with(QUEUE);
+        let copy_id = has_copy.then_some(publish.id);
+        let single = SingleMessage { message, topic: publish.topic, retain, copy_id };
+        self.door.state.publish_single(&mut self.session, &mut self.state, single).await
     }
 
     /// Denies a message for a reserved topic. MQTT 3 acks it, as it does for any other denial.
@@ -216,63 +249,6 @@ impl Handler {
             }
             self.reply();
         }
-    }
-
-    /// Publishes one message, and retains it if it has that flag.
-    pub(super) async fn publish_one(
-        &mut self,
-        publish: Publish<'_>,
-        topic: &str,
-        is_routed_elsewhere: bool,
-    ) -> Attempt {
-        let (to, mut stored) = (self.destination(topic, publish.qos), None);
-        // Queues have no retained message.
-        let outcome = if publish.is_retained && !topic.starts_with(QUEUE) {
-            let publish = Publish { topic, ..publish };
-            let published = retained::publish(&self.door, &mut self.session, to, &publish, None);
-            let outcome = match published.await {
-                Ok(outcome) => outcome,
-                Err(Refusal::DiskFull) => return Ok(Err(Wait::Pause)),
-                Err(refusal @ Refusal::QueueFull) => {
-                    self.session.reporter().dropped("retained-limit", topic, 1);
-                    return Err(Problem { text: RETAINED_FULL.to_owned(), ..refusal.into() });
-                }
-                Err(refusal) => return Err(Problem::about(refusal, topic)),
-            };
-            if outcome.is_none() && self.session.is_at_home() {
-                return Ok(Err(Wait::Pause));
-            }
-            if publish.qos > 0 && outcome.is_some() {
-                stored = Some(self.session.settles_logged().await?);
-            }
-            outcome
-        } else {
-            let (described, mut headers) = (PublishProperties::read(&publish), Vec::new());
-            let properties = &properties_of(described.as_ref(), &mut headers, self.session.now());
-            let message = Outgoing { properties, ..outgoing(to, &publish) };
-            publish::try_send(&mut self.session, message, self.state.is_persistent())
-        };
-        let Some(mut outcome) = outcome else { return Ok(Err(Wait::Room)) };
-        if is_routed_elsewhere {
-            outcome = routed_elsewhere(outcome);
-        }
-        self.answer_one(&publish, to, outcome, stored).map(Ok)
-    }
-}
-
-/// Corrects the outcome on this shard of a message that has a recipient on another one.
-fn routed_elsewhere(outcome: Outcome) -> Outcome {
-    match outcome {
-        Ok(published) => Ok(Published { is_unroutable: false, ..published }),
-        Err(Refusal::NoSuchTopic | Refusal::NoSuchExchange) => Ok(Published {
-            id: None,
-            level: ConfirmLevel::Memory,
-            queues: 0,
-            is_unroutable: false,
-            after: None,
-            is_duplicate: false,
-        }),
-        Err(refusal) => Err(refusal),
     }
 }
 

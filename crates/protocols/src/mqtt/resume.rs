@@ -30,7 +30,6 @@ impl Handler {
             tracing::warn!(%client_id, filter, reason, "subscription suspended");
             self.subscriptions.insert(filter.as_str().into(), (Way::Suspended, wanted));
             self.deliveries.lock().has_suspended = true;
-            self.divide_window();
             // A filter that was partly permitted has used the queue even at `QoS` 0.
             let qos = wanted.qos.max((refusal == Refusal::NotAllowed).into());
             if uses_queue(&filter, Wanted { qos, ..wanted }) {
@@ -50,6 +49,14 @@ impl Handler {
         }
         // A shard that has failed meanwhile has closed the session.
         self.session.outbox().refusal().map_or(Ok(()), Err)
+    }
+
+    /// Starts a stored subscription, unless that would stop the client's other subscriptions.
+    async fn resubscribe(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
+        if text.strip_prefix(QUEUE).is_some_and(|it| self.session.would_await_leader(it)) {
+            return Err(Refusal::NoLeader);
+        }
+        self.want(text, wanted).await
     }
 
     /// Tries to restart the suspended subscriptions.

@@ -3,47 +3,55 @@
 
 use courant::persistent::{MqttExtension, Retain};
 use courant::{
-    DestinationId, LiveFormat, LiveMessage, Outgoing, Properties, Refusal, Reporter, Session,
+    DestinationId, Header, LiveFormat, LiveMessage, Now, Outgoing, Properties, Reporter,
 };
 use courant_wire::mqtt::Publish;
 
-use super::MqttDoor;
 use super::filters::Options;
 use super::handler::Handler;
 use super::message::{PublishProperties, outgoing};
 use super::outlet::Agreed;
-use super::topic::Wanted;
-use crate::publish::{self, Outcome};
+use super::topic::{QUEUE, Wanted};
 use courant::convert::properties::properties_of;
 
-/// Publishes a message and retains it if it is accepted. Returns `None` under backpressure.
-///
-/// With several shards, the caller has to do the others first, and then publish locally. A will
-/// has the `version` from when it became due, and does not replace a newer retained message.
-pub(super) async fn publish(
-    door: &MqttDoor,
-    session: &mut Session,
-    to: DestinationId,
-    publish: &Publish<'_>,
-    version: Option<u64>,
-) -> Result<Option<Outcome>, Refusal> {
-    let now = session.now();
-    let (published, stored) =
-        (PublishProperties::read(publish), PublishProperties::retained(publish));
-    let (mut headers, mut stored_headers) = (Vec::new(), Vec::new());
-    let properties = &properties_of(published.as_ref(), &mut headers, now);
-    let message = Outgoing { properties, ..outgoing(to, publish) };
-    let retain = Retain {
-        topic: publish.topic,
-        properties: &properties_of(stored.as_ref(), &mut stored_headers, now),
-    };
-    let _ = match version {
-        None => door.state.retain(session, message, retain).await?,
-        Some(it) => {
-            door.state.retained().await?.publish_as_of(session, message, retain, it).await?
+/// The properties of a PUBLISH as it is delivered, and as it is retained.
+pub(super) struct Forms<T> {
+    delivered: T,
+    /// `None` unless the message is retained. One for a queue never is.
+    retained: Option<T>,
+}
+
+impl<'a> Forms<Option<PublishProperties<'a>>> {
+    pub(super) fn of(publish: &Publish<'a>) -> Self {
+        let is_retained = publish.is_retained && !publish.topic.starts_with(QUEUE);
+        let retained = is_retained.then(|| PublishProperties::retained(publish));
+        Self { delivered: PublishProperties::read(publish), retained }
+    }
+
+    /// Converts the properties for the broker. `headers` is the storage for their headers.
+    pub(super) fn properties<'s>(
+        &'s self,
+        [delivered, retained]: &'s mut [Vec<Header<'s>>; 2],
+        now: Now,
+    ) -> Forms<Properties<'s>> {
+        Forms {
+            delivered: properties_of(self.delivered.as_ref(), delivered, now),
+            retained: self.retained.as_ref().map(|it| properties_of(it.as_ref(), retained, now)),
         }
-    };
-    Ok(publish::final_outcomes(session).first().copied())
+    }
+}
+
+impl<'a> Forms<Properties<'a>> {
+    /// Returns the message, and the form in which it is retained.
+    pub(super) fn message(
+        &'a self,
+        to: DestinationId,
+        publish: &Publish<'a>,
+    ) -> (Outgoing<'a>, Option<Retain<'a>>) {
+        let retain = |properties| Retain { topic: publish.topic, properties };
+        let message = Outgoing { properties: &self.delivered, ..outgoing(to, publish) };
+        (message, self.retained.as_ref().map(retain))
+    }
 }
 
 /// Encodes the stored values that a new subscription gets at `QoS` 0.

@@ -10,10 +10,7 @@ use super::sys;
 use super::topic::{BRIDGE_STATE, QUEUE, Wanted, matches, overlap, pattern};
 use courant::limits::{CREDIT_MAX, VISIBILITY_MS_MAX};
 use courant::persistent::Replay;
-use courant::{
-    ALL_TOPICS, Overflow, Properties, QueueOptions, QueuePolicies, Refusal, SubscribeOptions,
-    Subscribed, Tag,
-};
+use courant::{ALL_TOPICS, Properties, Refusal, SubscribeOptions, Subscribed, Tag};
 use courant_wire::mqtt::property::id;
 use courant_wire::mqtt::reply;
 use courant_wire::mqtt::request::SHARE;
@@ -154,9 +151,7 @@ impl Handler {
     /// Starts or changes a subscription and stores it. A new one that cannot be stored is undone.
     async fn add_subscription(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
         let before = self.subscriptions.get(text).map(|(_, wanted)| *wanted);
-        if self.door.is_sharded() {
-            self.check_window(text, wanted)?;
-        }
+        self.check_window(text, wanted)?;
         self.want(text, wanted).await?;
         if before.is_some_and(|before| before != wanted) {
             self.save_unacked().await?;
@@ -168,6 +163,27 @@ impl Handler {
         stored
     }
 
+    /// Fails if the Receive Maximum is too small for a further subscription.
+    fn check_window(&self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
+        let queue = match text.strip_prefix(QUEUE) {
+            Some(queue) => queue,
+            // The queue of a group is stored beside that of the client.
+            None if text.starts_with(SHARE) || uses_queue(text, wanted) => self.state.queue(),
+            None => return Ok(()),
+        };
+        let window = self.deliveries.lock().window();
+        self.session.check_credit_split(queue, window)
+    }
+
+    /// Adjusts the prefetch after the subscriptions have changed.
+    fn update_split(&mut self) {
+        let split = self.session.credit_split();
+        let before = std::mem::replace(&mut self.deliveries.lock().split, split);
+        if before != split {
+            self.settle();
+        }
+    }
+
     async fn remove_subscription(&mut self, text: &str) -> Result<(), Refusal> {
         let Some((way, _)) = self.subscriptions.remove(text) else { return Ok(()) };
         self.deliveries.lock().filters.remove(text);
@@ -175,7 +191,7 @@ impl Handler {
         if self.state.is_persistent() {
             self.leave_group(text).await?;
         }
-        self.divide_window();
+        self.update_split();
         Ok(())
     }
 
@@ -221,7 +237,7 @@ impl Handler {
         if matches!(way, Way::Queue | Way::Merged(_)) {
             self.merge_overlapping(text).await;
         }
-        self.divide_window();
+        self.update_split();
         Ok(())
     }
 
@@ -302,15 +318,7 @@ impl Handler {
             return Ok(());
         }
         if !self.state.is_persistent() {
-            let options =
-                QueueOptions { durable: false, exclusive: true, ..QueueOptions::default() };
-            let mut policies = QueuePolicies::from(options);
-            policies.max_priority = 0;
-            if self.session.is_at_home() {
-                // The queue is normally on disk, where no share of memory limits a stalled client.
-                policies.options.max_length = Some(self.door.state.session_limits().max_length);
-                policies.options.overflow = Overflow::DropOldest;
-            }
+            let policies = self.door.state.clean_queue_settings(&self.session);
             self.session.declare_queue_with(self.state.queue(), &policies).await?;
         }
         let to = Subscribed::Queue(self.state.queue());

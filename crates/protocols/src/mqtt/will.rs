@@ -6,24 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use courant::mode::{PartialDelivery, PublishMode};
-use courant::persistent::{LeftWill, Reconnect, StoredWill, WillDue, WillId};
+use courant::persistent::{LeftWill, Reconnect, StoredWill, WillDue, WillId, WillMessage};
 use courant::tasks;
-use courant::{
-    Client, ConfirmLevel, DestinationId, EmbeddedSession, Outgoing, Principal, Published, Refusal,
-    Retry, Session,
-};
+use courant::{Client, EmbeddedSession, Principal, Refusal, Retry};
 use courant_wire::mqtt::packet::{self, Read};
 use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::reply::Publication;
 use courant_wire::mqtt::{self, Publish, Version};
-use tokio::sync::SemaphorePermit;
 
 use super::handler::{Handler, PACKET_BYTES_MAX};
-use super::message::{PublishProperties, outgoing};
 use super::problem::Problem;
-use super::{MqttDoor, retained, shards, topic};
-use crate::publish;
-use courant::convert::properties::properties_of;
+use super::retained::Forms;
+use super::{MqttDoor, topic};
 
 /// The pause between attempts to publish a will, and their number. After that, the will remains
 /// stored until the next start.
@@ -159,7 +153,7 @@ impl Will {
         if publish.is_retained && self.is_outdated(door, publish.topic, first).await? {
             return Ok(());
         }
-        let mut turn = door.will_turns.acquire().await.ok();
+        let turn = door.will_turns.acquire().await.ok();
         let Some(mut session) = self.session(door, principal, publish.topic)? else {
             return Ok(());
         };
@@ -170,40 +164,22 @@ impl Will {
             ..PublishMode::default()
         };
         let to = session.destination(topic::destination(publish.topic, &mut Vec::new()));
-        let is_for_topic = !publish.topic.starts_with(topic::QUEUE);
-        let mut elsewhere = Ok(false);
-        if is_for_topic && session.is_sharded() {
-            elsewhere = Box::pin(shards::publish_elsewhere(session, (to, &publish), key)).await;
-            session.publish_locally(true);
-        }
-        // A full queue may be what blocked the client, and it must not delay the other subscribers.
-        let (free, blocked) = session.split_blocked(to, packet.size, publish.qos > 0).unzip();
-        let to = free.unwrap_or(to);
-        let outcome = if let Err(refusal) = elsewhere {
-            Err(refusal)
-        } else if publish.is_retained && is_for_topic {
-            let version = first.map(|it| it.of_all);
-            let published = retained::publish(door, session, to, &publish, version).await;
-            published.and_then(|outcome| outcome.unwrap_or(Err(Refusal::TooManyInFlight)))
-        } else {
-            publish_plain(session, to, &publish, &mut turn).await
+        let (forms, mut headers) = (Forms::of(&publish), Default::default());
+        let properties = forms.properties(&mut headers, session.now());
+        let (message, retain) = properties.message(to, &publish);
+        let will = WillMessage {
+            message,
+            bytes: packet.size,
+            is_for_topic: !publish.topic.starts_with(topic::QUEUE),
+            retain,
+            version: first.map_or(u64::MAX, |it| it.of_all),
+            key,
         };
-        drop(turn);
-        if let Some(to) = blocked.filter(|_| outcome.is_ok())
-            && let Err(refusal) = publish_plain(session, to, &publish, &mut None).await
-        {
-            if refusal.is_shutdown() {
-                return Err(refusal);
+        match door.state.publish_will(session, will, turn).await {
+            Ok(()) | Err(Refusal::NoSuchExchange | Refusal::NoSuchTopic) => Ok(()),
+            Err(refusal) if refusal.is_shutdown() || refusal.retry() == Retry::Later => {
+                Err(refusal)
             }
-            session.drop_rejected(to, refusal);
-        }
-        if outcome.is_ok() && session.is_sharded() {
-            // The removal of the stored will must not be committed before the message is.
-            session.published().await?;
-        }
-        match outcome {
-            Ok(_) | Err(Refusal::NoSuchExchange | Refusal::NoSuchTopic) => Ok(()),
-            Err(refusal) if refusal.retry() == Retry::Later => Err(refusal),
             Err(refusal) => {
                 session.drop_rejected(to, refusal);
                 Ok(())
@@ -300,25 +276,6 @@ impl Will {
     }
 }
 
-/// Publishes a will that is not retained. If it has to wait, it releases its turn for other wills.
-async fn publish_plain(
-    session: &mut Session,
-    to: DestinationId,
-    publish: &Publish<'_>,
-    turn: &mut Option<SemaphorePermit<'_>>,
-) -> Result<Published, Refusal> {
-    let (described, mut headers) = (PublishProperties::read(publish), Vec::new());
-    let properties = &properties_of(described.as_ref(), &mut headers, session.now());
-    let message = Outgoing { properties, level: ConfirmLevel::Memory, ..outgoing(to, publish) };
-    loop {
-        if let Some(outcome) = publish::try_send(session, message, true) {
-            return outcome;
-        }
-        drop(turn.take());
-        session.room().await;
-    }
-}
-
 impl Handler {
     /// Stores the will, if there is one. Its delay ends with the session at the latest.
     pub(super) async fn store_will(&mut self) -> Result<(), Refusal> {
@@ -327,14 +284,17 @@ impl Handler {
         self.door.state.set_will(&mut self.session, id, Some(&stored)).await
     }
 
-    /// Publishes the will of this connection, whose session has been closed.
-    pub(super) fn leave_will(&mut self, Will { id, mut stored }: Will) {
+    /// Takes the will of this connection, and returns the function that publishes it. That keeps
+    /// the client ID locked for as long as it exists.
+    pub(super) fn take_will(&mut self) -> Option<impl FnOnce() + Send + use<>> {
+        let Will { id, mut stored } = self.will.take()?;
         stored.delay_s = stored.delay_s.min(self.expiry_s);
         let (principal, is_outage) =
             (Some(Arc::clone(&self.principal)), self.session.outbox().is_cut_off());
-        if let Some((id, id_guard)) = id.zip(self.id_guard.take()) {
-            Will::leave(&self.door, LeftWill { id, stored, principal, id_guard, is_outage });
-        }
+        let left =
+            LeftWill { id: id?, stored, principal, id_guard: self.id_guard.take()?, is_outage };
+        let door = Arc::clone(&self.door);
+        Some(move || Will::leave(&door, left))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Acks, nacks, rejects and extensions. Those of one read go to the broker as one batch.
 //!
-//! The results for another shard take a round trip. Such a command therefore runs as one that may
+//! A result is either ready or pending. A command with pending results runs as one that may
 //! wait, together with the acks that follow it.
 //!
 //! An extension, or the ack of a later delivery, overtakes a blocked publish. If it has a reply, it
@@ -45,17 +45,13 @@ impl<T> AckBatch<T> {
 }
 
 impl<D: Dialect> Handler<D> {
-    /// Returns true if the result for one of these deliveries takes a round trip.
+    /// Returns true if an ack has to wait for pending results. It cannot while a publish is
+    /// blocked, or if it has already overtaken one.
     #[inline]
-    pub(super) fn is_elsewhere(&self, handles: impl Iterator<Item = Handle>) -> bool {
-        self.session.is_any_elsewhere(handles.map(|it| Selector::Message(it.id.seq)))
-    }
-
-    /// Returns true if an ack may wait for such a round trip. That is not so while a publish is
-    /// blocked, or if the ack has already overtaken one.
-    #[inline]
-    pub(super) fn may_await_acks(&self) -> bool {
-        !self.publisher.is_blocked() && self.postponed_acks.front().is_none_or(Option::is_none)
+    pub(super) fn awaits_results(&self, handles: impl Iterator<Item = Handle>) -> bool {
+        !self.session.are_results_ready(handles.map(|it| Selector::Message(it.id.seq)))
+            && !self.publisher.is_blocked()
+            && self.postponed_acks.front().is_none_or(Option::is_none)
     }
 
     /// Returns the turn of an ack command that follows a blocked publish.
@@ -117,7 +113,7 @@ impl<D: Dialect> Handler<D> {
         self.postponed_acks.push_back(results);
     }
 
-    /// Like [`Self::acknowledge`], but waits for the results of other shards.
+    /// Like [`Self::acknowledge`], but waits for pending results.
     pub(super) async fn acknowledge_checked(&mut self, batch: &mut AckBatch<D::Token<'_>>) {
         self.postponed_acks.drain(..batch.commands.len().min(self.postponed_acks.len()));
         self.consumer.settled.clear();

@@ -4,8 +4,8 @@
 //! in batches. The handler therefore stops before a publish whose destination is missing, and
 //! creates that in an empty command.
 //!
-//! With several shards, the check itself has to wait. The handler then stops once per read for each
-//! destination, and checks it in the empty command.
+//! If the check itself has to wait, the handler stops once per read for each destination, and checks
+//! it in the empty command.
 
 use crate::native::untaken::Untaken;
 use crate::net::protocol::Stop;
@@ -23,7 +23,7 @@ const CHECKED_MAX: usize = 256;
 pub(crate) struct FirstUse {
     pub(crate) is_on: bool,
     state: State,
-    /// The destinations that were checked for the current input, if there are several shards.
+    /// The destinations that were checked for the current input.
     checked: Vec<(DestinationKind, String)>,
     /// The destination of the previous publish in the current input.
     last_kind: Option<DestinationKind>,
@@ -59,10 +59,8 @@ impl FirstUse {
     /// Returns true if the destination of a publish is missing, or has yet to be checked.
     fn may_be_missing(&self, session: &Session, kind: DestinationKind, name: &str) -> bool {
         let Some(what) = created_on_use(kind, name) else { return false };
-        if session.is_sharded() {
-            return !self.checked.iter().any(|it| it.0 == kind && it.1 == name);
-        }
-        session.is_missing(what, Operation::Publish)
+        !self.checked.iter().any(|it| it.0 == kind && it.1 == name)
+            && session.may_be_missing(what, Operation::Publish)
     }
 
     /// Checks the destination of a publish.
@@ -96,7 +94,7 @@ impl FirstUse {
     pub(crate) async fn create_missing(&mut self, session: &mut Session) {
         let State::Missing(missing) = std::mem::take(&mut self.state) else { return };
         let provided = self.provide(session, (missing.0, &missing.1), Operation::Publish).await;
-        if provided.is_ok() && session.is_sharded() {
+        if provided.is_ok() {
             if self.checked.len() >= CHECKED_MAX {
                 self.checked.clear();
             }

@@ -95,8 +95,7 @@ impl Publisher {
         }
         if let Some(mut open) = self.open.take() {
             // A leader change on another shard closes the session, also while it is idle.
-            let session = open.session.session();
-            if !(session.is_sharded() && session.outbox().is_closed()) {
+            if !open.session.session().outbox().is_closed() {
                 return Ok(open);
             }
         }

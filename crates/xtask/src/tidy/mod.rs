@@ -10,6 +10,7 @@ mod layers;
 mod lines;
 mod modules;
 mod panics;
+mod placement;
 mod sizes;
 mod terms;
 
@@ -72,6 +73,7 @@ fn check(root: &Path) -> Result<(Vec<Finding>, Vec<String>)> {
     findings.extend(sizes::check(&tree.files, &tree.sources));
     findings.extend(panics::check(&tree.sources));
     findings.extend(hosted::check(&tree.sources));
+    findings.extend(placement::check(&tree.sources));
     findings.extend(documents::check(&tree.files, &tree.documents));
     findings.extend(terms::check(&tree.documents, &tree.sources));
     findings.sort_by(|a, b| (&a.path, a.line, a.rule).cmp(&(&b.path, b.line, b.rule)));

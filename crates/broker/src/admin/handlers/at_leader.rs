@@ -114,7 +114,12 @@ impl Call<Session> for ShowFields<'_> {
 /// With several shards, a home calls the owners of names by itself. Only those links can use the
 /// connection's exclusive queues, and they also survive a leader change.
 pub(super) fn is_for_leader(session: &Session, request: &Request) -> bool {
-    match request.route().place {
+    uses_leader(session, request.route().place)
+}
+
+/// Returns true if a session passes the requests with this runner to the leader of shard 0.
+pub(super) fn uses_leader(session: &Session, runner: Runner) -> bool {
+    match runner {
         Runner::Session => session.is_at_home() && session.shards().len() <= 1,
         Runner::Leader => session.is_at_home(),
         Runner::FirstShard => session.here() != 0,

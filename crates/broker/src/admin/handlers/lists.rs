@@ -11,6 +11,7 @@ use crate::admin::merged::{Entry, EntryPage, Merged};
 use crate::error::Refused;
 use crate::schedule::ScheduleReport;
 use crate::session::Session;
+use courant_wire::admin::Runner;
 use courant_wire::admin::{Answer, Collection, List, Message, Namespace, Page, Request, Schedule};
 use std::ops::Range;
 
@@ -104,7 +105,7 @@ pub async fn list_fields(
 
 /// Like [`list_fields`], for one queue or exchange. Its name is left out.
 pub async fn object_fields(session: &mut Session, target: &str) -> Result<Record, Refused> {
-    if session.is_at_home() {
+    if at_leader::uses_leader(session, Runner::Leader) {
         return session.delegate(ShowFields { target }).await?;
     }
     let shown = objects::show(session, input::resource(target, None)?).await;

@@ -2,12 +2,14 @@
 
 use super::Merged;
 use super::entry::{Entry, EntryPage};
+use crate::admin::connections::listed_id;
 use crate::admin::connections::{ChannelReport, Listening, SessionReport};
 use crate::admin::list::Item;
 use crate::admin::merged::calls::ReadLinkUsage;
 use crate::session::Session;
 use crate::session::call::Call as _;
 use crate::session::local::ShardSession;
+use crate::shard::state::State;
 use courant_engine::SessionId;
 use courant_engine::partition::ShardSet;
 use serde::{Deserialize, Serialize};
@@ -80,6 +82,18 @@ impl Session {
 }
 
 impl ShardSession {
+    /// Returns the listed ID of the connection that a session of this shard works for. With one
+    /// shard, this is `id` itself.
+    pub(crate) fn connection_id(&self, state: &State, id: SessionId) -> SessionId {
+        if !self.is_sharded() {
+            return id;
+        }
+        match state.outbox_of(id).and_then(|outbox| outbox.origin()) {
+            Some((home, connection)) => listed_id(home, connection),
+            None => listed_id(self.here(), state.engine.connection_of(id)),
+        }
+    }
+
     /// Replaces the IDs of this shard's sessions and purges by those that lists show.
     pub(super) fn make_ids_unique(&self, entries: &mut [Entry]) {
         if !self.is_sharded() {

@@ -108,12 +108,6 @@ impl ShardSession {
         }
     }
 
-    /// Returns true if an error closes the publisher's channel or connection. With several shards,
-    /// an MQTT 3 client waits instead, because the other shards would get its messages again.
-    pub(crate) fn voids_rest(&self, refusal: Refusal) -> bool {
-        self.mode.stops_at(refusal) || self.mode.closes_at(refusal) && !self.is_sharded()
-    }
-
     /// Like [`Self::publish_part`], for the messages of a link's batch that have no outcome yet.
     /// Those after an error that closes the publisher's channel or connection get the same error.
     pub(crate) fn publish_rest(

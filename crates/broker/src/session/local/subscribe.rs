@@ -108,7 +108,7 @@ impl ShardSession {
             }
         };
         self.held.insert(tag, held);
-        if is_routed && self.is_sharded() {
+        if is_routed {
             self.report_routes().await.inspect_err(|_| _ = self.unsubscribe(tag))?;
         }
         Ok(())

@@ -42,6 +42,9 @@ pub(crate) struct Links {
     pub(crate) counts_every_return: bool,
     pub(crate) ignores_orphans: bool,
     pub(crate) publishes_locally: bool,
+    /// Set while a message that the other shards have accepted waits for the last one. It tells
+    /// whether they had a recipient.
+    pub(crate) forwarded: Option<bool>,
 }
 
 /// A subscription on another shard.

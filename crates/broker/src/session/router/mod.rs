@@ -7,12 +7,13 @@
 //! - `links.rs` has the state of the links, and `ways.rs` finds the shards of a message.
 //! - `spread.rs` publishes a batch on its shards, and `output.rs` tells them about waiting jobs.
 //! - `consume.rs` subscribes and claims with `consume_calls.rs`, and `settle.rs` acknowledges.
-//! - `commit.rs` runs a transaction on one shard.
+//! - `credit.rs` divides a prefetch, and `commit.rs` runs a transaction on one shard.
 
 mod calls;
 pub(crate) mod commit;
 mod consume;
 pub(crate) mod consume_calls;
+pub(crate) mod credit;
 pub(crate) mod links;
 mod output;
 pub(crate) mod settle;
@@ -108,6 +109,7 @@ impl Router {
             counts_every_return: false,
             ignores_orphans: false,
             publishes_locally: false,
+            forwarded: None,
             subscriptions: HashMap::new(),
         });
         self.role = if is_at_home { Role::AtHome(links) } else { Role::OnShard(links) };
@@ -156,11 +158,14 @@ impl Router {
         if self.is_at_home() { 0 } else { self.local.here() }
     }
 
-    /// Waits until the leader has started its session for one on a home.
+    /// On a home, waits until the leader has started its own session for this one.
     pub(crate) fn admitted(&self) -> impl Future<Output = Result<(), Refusal>> + Send {
-        let link = self.link_of_home();
+        let (is_at_home, link) = (self.is_at_home(), self.link_of_home());
         async move {
-            let Some(link) = link else { return Err(Refusal::Closing) };
+            if !is_at_home {
+                return Ok(());
+            }
+            let link = link.ok_or(Refusal::Closing)?;
             link.call(BeginDeliveries.request()).await?;
             link.end_handshake()
         }

@@ -70,6 +70,9 @@ impl ShardSession {
     /// Postpones the deletion of an auto-delete exchange that the session has just declared again.
     /// Returns false if it is too late, and the exchange is gone.
     pub(crate) async fn try_defer_deletion(&mut self, name: &str) -> Result<bool, Refusal> {
+        if !self.shard.has_other_shards() {
+            return Ok(true);
+        }
         let _alone = self.shard.lock_listeners().await?;
         let original = self.shard.lock().engine.original(self.id, name);
         self.shard.routing.redeclared.lock().extend(original.map(|it| (it.id, Instant::now())));

@@ -1,14 +1,63 @@
 //! Makes a change on the shard that owns its name, and reports it to the others.
 
 use crate::delivery::partition::Boxed;
+use crate::session::Session;
+use crate::session::change::ChangeTopology;
 use crate::session::local::ShardSession;
 use courant_engine::Topology::{Bind, DeclareExchange, DeclareNamespace, DeleteExchange, Unbind};
 use courant_engine::Topology::{ChangeQueue, DeclareQueue, DeclareQueueWith};
 use courant_engine::bugs::Bug;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::{BindTo, ExchangeExtras, Refusal, Topology};
+use courant_engine::{ExchangeOptions, Name};
+
+impl Session {
+    /// Like `change`, for an internal queue. The change may not take effect before
+    /// [`Self::finish_changes`], so that several can share a sync.
+    #[doc(hidden)]
+    pub async fn start_change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
+        if self.is_sharded() {
+            return self.router.call(ChangeTopology { change: request.into() }).await?;
+        }
+        self.start_change_alone(request).await
+    }
+}
 
 impl ShardSession {
+    /// Makes a change whose name belongs to this shard, and waits until it is committed.
+    pub(crate) async fn make_change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
+        if self.is_sharded() {
+            return self.change_among_shards(request).await;
+        }
+        self.change_alone(request).await
+    }
+
+    /// Moves an alternate of another shard from `options` to `extras`. It has no ID here, so its
+    /// name is stored instead.
+    pub(crate) async fn name_remote_alternate(
+        &mut self,
+        name: &str,
+        options: &mut ExchangeOptions<'_>,
+        extras: &mut ExchangeExtras,
+    ) -> Result<(), Refusal> {
+        let Some(alternate) = options.alternate.filter(|it| !self.is_own(it)) else {
+            return Ok(());
+        };
+        self.shard.lock().engine.permit_change(self.id, &DeclareExchange(name, *options))?;
+        let old = self.shard.lock().engine.probe_exchange(self.id, name).map(|it| it.0.alternate);
+        extras.alternate = Name::new(alternate.as_bytes()).ok();
+        options.alternate = None;
+        if old.as_ref().is_ok_and(|it| *it == extras.alternate) {
+            Ok(())
+        } else if !Box::pin(self.has_source(alternate)).await {
+            Err(Refusal::NoSuchExchange)
+        } else if old.is_ok() {
+            Err(Refusal::DeclaredOtherwise)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Makes a change whose name belongs to this shard, in a cluster with several.
     pub(crate) fn change_among_shards<'a>(
         &'a mut self,

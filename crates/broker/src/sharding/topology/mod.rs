@@ -4,11 +4,13 @@
 //! - `change.rs` makes a change on the shard that owns its name.
 //! - `copies.rs` binds to an exchange of another shard, and `listeners.rs` tracks the shards that
 //!   have done so.
+//! - `built_in.rs` creates the built-in exchanges.
 //! - `table.rs` keeps the routing table and its copies current. `shard/routing.rs` has their state.
 //! - `auto_delete.rs` deletes the exchanges that have lost their last binding.
 //! - `namespaces.rs` keeps the namespaces and policies equal on all shards.
 
 pub(crate) mod auto_delete;
+mod built_in;
 pub(crate) mod change;
 pub(crate) mod copies;
 pub(crate) mod listeners;

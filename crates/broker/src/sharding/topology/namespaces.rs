@@ -10,6 +10,7 @@
 use crate::delivery::link::{Request, encode};
 use crate::delivery::partition::Partition;
 use crate::error::Refused;
+use crate::platform::tasks;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
@@ -247,11 +248,18 @@ impl Partition {
     }
 }
 
+/// Starts [`reconcile`] on the broker of one of several shards.
+pub(crate) fn start(shard: &Arc<Shard>) {
+    if let Some(partition) = shard.partition.get().filter(|it| !it.is_home()) {
+        tasks::spawn_on(&partition.runtime, reconcile(Arc::downgrade(shard)));
+    }
+}
+
 /// Keeps the namespaces and policies of a shard equal to those of shard 0, until the shard is gone.
 ///
 /// They can differ after a failed request, or after a restore from backups of different ages. This
 /// works through links, also on its own shard, so it never keeps a shard alive.
-pub(crate) async fn reconcile(shard: Weak<Shard>) {
+async fn reconcile(shard: Weak<Shard>) {
     loop {
         tokio::time::sleep(RECONCILE_INTERVAL).await;
         let partition = shard.upgrade().and_then(|it| it.partition.get().cloned());

@@ -155,19 +155,9 @@ async fn originals(
     source: Option<&str>,
     batch: &[Outgoing<'_>],
 ) -> Result<Option<Vec<Confirmed>>, Problem> {
-    // Without a source, the commit below would not run on the shard of the messages.
-    if batch.is_empty() || source.is_none() && session.is_sharded() {
-        return Ok(None);
-    }
-    let mut found = Vec::with_capacity(batch.len());
-    for message in batch {
-        let Some(original) = session.routed().original_of(message).await else { return Ok(None) };
-        found.push(Confirmed::duplicate(original));
-    }
-    // The earlier attempt may still be on its way to the disk. This empty commit follows it.
-    let synced = attempt(session, source, &[], &[]).await;
-    synced.map_err(|error| Problem::about(error.refusal, source.unwrap_or_default()))?;
-    Ok(Some(found))
+    let found = session.routed().committed_originals(batch, source).await;
+    let found = found.map_err(|refusal| Problem::about(refusal, source.unwrap_or_default()))?;
+    Ok(found.map(|all| all.into_iter().map(Confirmed::duplicate).collect()))
 }
 
 fn ended_claim(id: Id, is_queued: bool) -> Problem {

@@ -206,9 +206,7 @@ impl Handler {
         }
         match command {
             Command::Publish(publish) => self.add(req, publish, &mut batches.publishes)?,
-            Command::Settle(ack)
-                if !(self.is_elsewhere(ack.handles.clone()) && self.may_await_acks()) =>
-            {
+            Command::Settle(ack) if !self.awaits_results(ack.handles.clone()) => {
                 self.add_ack(req, &ack, &mut batches.acks);
                 self.acknowledge_if_due(&mut batches.acks);
             }

@@ -227,10 +227,7 @@ impl Handler {
         match command {
             Command::Ping { .. } => pong(self.session.outbox(), token.req),
             Command::Pong => {}
-            Command::Settle(ack)
-                if !(self.is_elsewhere(ack.handles().chain(ack.upto()))
-                    && self.may_await_acks()) =>
-            {
+            Command::Settle(ack) if !self.awaits_results(ack.handles().chain(ack.upto())) => {
                 self.add_ack(ack, token, &mut batches.acks)?;
                 self.acknowledge_if_due(&mut batches.acks);
             }

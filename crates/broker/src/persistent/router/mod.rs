@@ -1,28 +1,31 @@
-//! The operations of an MQTT connection that work both on a broker and on a node's home. A home
-//! calls the leader of shard 0, where `link_end.rs` runs the same method on the link's session.
+//! Chooses where the operations of an MQTT connection run.
+//!
+//! All MQTT state is on shard 0. A node's home calls that shard's leader, where `link_end.rs` runs
+//! the same method on the link's session. Topics, and the queues behind `$queue/`, can belong to
+//! any shard.
 
-use super::link_end::{
-    CountClients, OpenClient, PublishRetained, SetMembership, SetWill, TakeSysTurn,
-};
+pub(super) mod close;
+pub(super) mod publish;
+mod records;
+mod replay;
+
+use super::link_end::{CheckTopics, CountClients, OpenClient, SetMembership, SetWill, TakeSysTurn};
 use super::session::expires_ms;
-use super::{
-    ClientIdGuard, ClientState, Persistent, Reconnect, Retain, SessionTotals, StoredWill, WillId,
-};
-use crate::delivery::link::frame::Fields;
+use super::{ClientIdGuard, ClientState, Persistent, Reconnect, SessionTotals, StoredWill, WillId};
 use crate::error::Refused;
-use crate::message::envelope;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
-use crate::session::local::batch::{put_messages, read_outcome};
-use crate::session::local::publish::{Backpressure, Outgoing};
-use crate::session::local::way::Way;
-use courant_engine::{Operation, Principal, Refusal, Topology};
+use courant_engine::{
+    Operation, Overflow, Principal, QueueOptions, QueuePolicies, Refusal, Topology,
+};
 use serde::{Deserialize, Serialize};
-use serde_bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+
+/// The shard that has the MQTT state.
+const STATE_SHARD: u16 = 0;
 
 /// The part of the MQTT adapter that the clients of all nodes need on the leader.
 #[doc(hidden)]
@@ -174,6 +177,19 @@ impl Persistent {
         Ok(state)
     }
 
+    /// Returns the settings for the queue of a session that is not persistent.
+    pub fn clean_queue_settings(&self, session: &Session) -> QueuePolicies {
+        let options = QueueOptions { durable: false, exclusive: true, ..QueueOptions::default() };
+        let mut settings = QueuePolicies::from(options);
+        settings.max_priority = 0;
+        if session.is_at_home() {
+            // The queue is normally on disk, where no share of memory limits a stalled client.
+            settings.options.max_length = Some(self.session_limits().max_length);
+            settings.options.overflow = Overflow::DropOldest;
+        }
+        settings
+    }
+
     /// Stores, replaces or removes the will of a connection, and waits until that is on disk.
     pub async fn set_will(
         &self,
@@ -195,42 +211,6 @@ impl Persistent {
             Err(Refusal::DiskFull) if will.is_some() => Ok(()),
             synced => synced,
         }
-    }
-
-    /// Runs [`Retained::publish`](super::Retained::publish).
-    pub async fn retain(
-        &self,
-        session: &mut Session,
-        message: Outgoing<'_>,
-        retain: Retain<'_>,
-    ) -> Result<Result<(), Backpressure>, Refusal> {
-        if !session.is_at_home() {
-            return self.retained().await?.publish(session, message, retain).await;
-        }
-        let (mut encoded, mut stored, mode) =
-            (Vec::new(), Vec::new(), session.local().mode.encode(true));
-        let whole = [(&message, &Way::default(), None)];
-        let clock = &session.local().shard.clock;
-        put_messages(
-            &mut encoded,
-            &session.local().known,
-            clock,
-            (0, |_: &str| true),
-            whole.into_iter(),
-        );
-        envelope::encode_properties(&mut stored, retain.properties);
-        let retain = (retain.topic, Bytes::new(&stored));
-        session.router.update_linked_stake();
-        let reply = session
-            .router
-            .send_to_leader(&PublishRetained { message: Bytes::new(&encoded), mode, retain })
-            .await??;
-        let outcome = reply.and_then(|it| Some(read_outcome(&mut Fields(&it))?.result));
-        if outcome == Some(Err(Refusal::NotAllowed)) {
-            session.local_mut().recall_denial(message.to);
-        }
-        session.local_mut().buffers.outcomes = outcome.into_iter().collect();
-        Ok(outcome.map(drop).ok_or(Backpressure))
     }
 
     /// Runs [`Groups::join`](super::Groups::join) or [`Groups::leave`](super::Groups::leave).
@@ -280,6 +260,19 @@ impl Persistent {
 }
 
 impl Session {
+    /// Returns true if a subscription to this queue would wait for an election, and so stop the
+    /// client's other subscriptions too. No subscription can do without the shard of the MQTT state.
+    #[doc(hidden)]
+    pub fn would_await_leader(&self, queue: &str) -> bool {
+        let shard = self.owner(queue);
+        shard != STATE_SHARD && !self.has_leader(shard)
+    }
+
+    /// Tells the leader of a home's client to run [`Self::check_topics_on_delivery`].
+    pub(super) fn check_topics_at_leader(&self) {
+        self.router.link_of_home().inspect(|link| link.notify(&CheckTopics.request()));
+    }
+
     /// Deletes the MQTT state of a namespace that is being deleted.
     #[doc(hidden)]
     pub async fn delete_mqtt_state(&mut self) -> Result<(), Refused> {
