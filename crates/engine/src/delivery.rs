@@ -16,6 +16,7 @@
 //! never attempted, so they must not be dropped for that reason.
 
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantArray};
 
 /// The effect that a verdict has on a delivered message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,28 +29,56 @@ pub enum Outcome {
     Leased,
 }
 
-named_enum! {
-    /// The reason why a message was requeued. The numbers are part of the storage format.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-    #[repr(u8)]
-    pub enum ReturnCause: from_number, word;
-
+/// The reason why a message was requeued. The numbers are part of the storage format.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    IntoStaticStr,
+    VariantArray,
+)]
+#[strum(serialize_all = "kebab-case")]
+#[repr(u8)]
+pub enum ReturnCause {
     /// Its consumer nacked it.
-    Nacked = 1 => "nacked",
+    Nacked = 1,
     /// Its consumer did not acknowledge it in time.
-    TimedOut = 2 => "timed-out",
+    TimedOut = 2,
     /// Its consumer's connection was lost while it was that consumer's oldest unacked message.
-    ConsumerLost = 3 => "consumer-lost",
+    ConsumerLost = 3,
     /// It was not attempted: its consumer left, or had not reached it yet.
-    Released = 4 => "released",
+    Released = 4,
     /// Its consumer postponed it. This counts as neither a delivery nor a failed attempt.
-    Snoozed = 5 => "snoozed",
+    Snoozed = 5,
 }
 
 impl ReturnCause {
     /// Returns true if the requeue counts as a failed attempt.
     pub fn is_failure(self) -> bool {
         !matches!(self, Self::Released | Self::Snoozed)
+    }
+
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    /// Returns the variant with this number.
+    pub fn from_number(number: u8) -> Option<Self> {
+        Self::VARIANTS.iter().copied().find(|it| *it as u8 == number)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
     }
 }
 
@@ -120,46 +149,74 @@ impl Verdict {
     }
 }
 
-named_enum! {
-    /// The reason why a message left a queue or a subscription ended. The numbers are part of the
-    /// storage format.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-    #[repr(u8)]
-    pub enum Cause: from_number, word;
-
+/// The reason why a message left a queue or a subscription ended. The numbers are part of the
+/// storage format.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    IntoStaticStr,
+    VariantArray,
+)]
+#[strum(serialize_all = "kebab-case")]
+#[repr(u8)]
+pub enum Cause {
     /// A consumer acknowledged it.
-    Acked = 1 => "acked",
+    Acked = 1,
     /// A consumer rejected it.
-    Rejected = 2 => "rejected",
+    Rejected = 2,
     /// Its queue was deleted.
-    QueueDeleted = 3 => "queue-deleted",
+    QueueDeleted = 3,
     /// It was purged.
-    Purged = 4 => "purged",
+    Purged = 4,
     /// Its TTL expired.
-    Expired = 5 => "expired",
+    Expired = 5,
     /// Its session ended.
-    SessionEnded = 6 => "session-ended",
+    SessionEnded = 6,
     /// Its body in the WAL is corrupt.
-    Corrupt = 7 => "corrupt",
+    Corrupt = 7,
     /// Its queue was full.
-    Overflow = 8 => "overflow",
+    Overflow = 8,
     /// It reached the queue's limit of failed attempts.
-    MaxAttempts = 9 => "max-attempts",
+    MaxAttempts = 9,
     /// The permission to consume was revoked.
-    NotAllowed = 10 => "not-allowed",
+    NotAllowed = 10,
     /// Its queue was deleted because it was unused.
-    Unused = 11 => "unused",
+    Unused = 11,
     /// It was moved to another queue.
-    Moved = 12 => "moved",
+    Moved = 12,
     /// A consumer acknowledged it, and its queue retains it.
-    Retained = 13 => "retained",
+    Retained = 13,
     /// It was retained, and the retention ended.
-    Forgotten = 14 => "forgotten",
+    Forgotten = 14,
 }
 
 impl Cause {
     /// The number of causes. They are numbered from 1.
     pub const COUNT: usize = 14;
+
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    /// Returns the variant with this number.
+    pub fn from_number(number: u8) -> Option<Self> {
+        Self::VARIANTS.iter().copied().find(|it| *it as u8 == number)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
+    }
 }
 
 /// Returns the effect of a verdict on a leased delivery.

@@ -7,56 +7,6 @@
 //! Start with [`record`] (the facts that are logged), [`queue`], [`delivery`] (the life of one
 //! delivery) and [`engine`] (which admits requests and applies records).
 
-/// Defines an enum whose variants have names, from a table with one row per variant.
-///
-/// Each row is `Variant => "name"` or `Variant = number => "name"`. The enum gets `as_str` and the
-/// private constant `VARIANTS`, which is in the order of the rows.
-///
-/// A list after the name, as in `enum Name: from_word;`, adds more methods: `from_word`,
-/// `from_number`, and `word`, which is the deprecated name of `as_str`.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! named_enum {
-    (
-        $(#[$attribute:meta])* $vis:vis enum $name:ident $(: $($method:ident),+)?;
-        $($(#[$doc:meta])* $variant:ident $(= $number:literal)? => $word:literal,)*
-    ) => {
-        $(#[$attribute])*
-        $vis enum $name { $($(#[$doc])* $variant $(= $number)?,)* }
-
-        impl $name {
-            #[allow(dead_code, reason = "not every enum lists its variants")]
-            const VARIANTS: [Self; [$($word),*].len()] = [$(Self::$variant),*];
-
-            /// Returns the name that the protocols and logs use.
-            $vis fn as_str(self) -> &'static str {
-                match self { $(Self::$variant => $word,)* }
-            }
-
-            $($($crate::named_enum!(@$method);)+)?
-        }
-    };
-    (@from_word) => {
-        /// Returns the variant with this name.
-        pub fn from_word(word: &str) -> Option<Self> {
-            Self::VARIANTS.into_iter().find(|it| it.as_str() == word)
-        }
-    };
-    (@from_number) => {
-        /// Returns the variant with this number.
-        pub fn from_number(number: u8) -> Option<Self> {
-            Self::VARIANTS.into_iter().find(|it| *it as u8 == number)
-        }
-    };
-    (@word) => {
-        #[doc(hidden)]
-        #[deprecated(note = "use `as_str`")]
-        pub fn word(self) -> &'static str {
-            self.as_str()
-        }
-    };
-}
-
 pub mod access;
 mod admin;
 #[doc(hidden)]

@@ -10,6 +10,7 @@ use crate::setting::QueuePolicies;
 use crate::setting::definition::Definition;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use strum::{IntoStaticStr, VariantArray};
 
 /// Sequence numbers `first..=last` of one queue. Every message of the queue in between is meant.
 pub type SeqRange = (u64, u64);
@@ -325,14 +326,33 @@ impl<'a> Targets<'a> {
     }
 }
 
-named_enum! {
-    /// The type of a worker. The numbers are part of the WAL's format.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-    #[repr(u8)]
-    pub enum WorkerKind: from_number, word;
-
+/// The type of a worker. The numbers are part of the WAL's format.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr, VariantArray,
+)]
+#[strum(serialize_all = "snake_case")]
+#[repr(u8)]
+pub enum WorkerKind {
     /// Takes the ready messages out of a queue.
-    Purge = 1 => "purge",
+    Purge = 1,
+}
+
+impl WorkerKind {
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    /// Returns the variant with this number.
+    pub fn from_number(number: u8) -> Option<Self> {
+        Self::VARIANTS.iter().copied().find(|it| *it as u8 == number)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
+    }
 }
 
 /// The first message with a deduplication key.

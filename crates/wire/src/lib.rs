@@ -22,11 +22,11 @@ pub mod excerpt;
 pub mod id;
 pub mod limits;
 pub mod mqtt;
-mod named_enum;
 mod ordered;
 pub mod property;
 pub mod quantity;
 pub mod text;
+mod variants;
 
 pub use escape::{NameError, Text, escape, unescape_into, validate_name};
 pub use excerpt::Excerpt;

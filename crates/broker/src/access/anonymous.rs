@@ -3,22 +3,30 @@
 use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
+use strum::IntoStaticStr;
 
 use ipnet::IpNet;
 
-courant_engine::named_enum! {
-    /// A listener that can have an anonymous user. Its name is that of its configuration section.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-    #[non_exhaustive]
-    pub enum ListenerKind;
+/// A listener that can have an anonymous user. Its name is that of its configuration section.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
+#[non_exhaustive]
+pub enum ListenerKind {
     /// The text and binary protocols.
-    Native => "native",
+    Native,
     /// AMQP 0-9-1.
-    Amqp => "amqp",
+    Amqp,
     /// MQTT, with or without TLS.
-    Mqtt => "mqtt",
+    Mqtt,
     /// HTTP, gRPC, and every protocol inside a WebSocket.
-    Http => "http",
+    Http,
+}
+
+impl ListenerKind {
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
 }
 
 /// The user that a listener's clients act as if they present no credentials.

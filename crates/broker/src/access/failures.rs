@@ -3,6 +3,7 @@
 use crate::clock::Stopwatch;
 use courant_engine::Refusal;
 use std::collections::{BTreeMap, HashSet};
+use strum::{IntoStaticStr, VariantArray};
 
 /// A series counts the failures of this time, and is listed for as long after its last one.
 const SERIES_MS: u64 = 5 * 60_000;
@@ -12,23 +13,30 @@ const SERIES_MIN: u64 = 10;
 const PERIOD_MS: u64 = 1000;
 const LINES_MAX: usize = 20;
 
-courant_engine::named_enum! {
-    /// The type of a failed login. Its name is a metric's label.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-    #[non_exhaustive]
-    pub enum FailureKind;
+/// The type of a failed login. Its name is a metric's label.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
+#[non_exhaustive]
+pub enum FailureKind {
     /// The user is unknown, or the password, token or certificate is wrong.
-    BadCredentials => "bad-credentials",
+    BadCredentials,
     /// The user is disabled.
-    DisabledUser => "disabled-user",
+    DisabledUser,
     /// The token or JWT has expired.
-    ExpiredToken => "expired-token",
+    ExpiredToken,
     /// The JWT is denied for another reason.
-    InvalidJwt => "invalid-jwt",
+    InvalidJwt,
     /// The client has sent too many wrong passwords.
-    LockedOut => "locked-out",
+    LockedOut,
     /// The credentials cannot be checked now.
-    Unavailable => "unavailable",
+    Unavailable,
+}
+
+impl FailureKind {
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
 }
 
 /// A failed login, as an operator sees it.
@@ -116,7 +124,7 @@ impl Failures {
 
     pub(super) fn totals(&self) -> Vec<(FailureKind, u64)> {
         let total = |kind: FailureKind| self.totals.get(kind.as_str()).copied().unwrap_or(0);
-        FailureKind::VARIANTS.map(|kind| (kind, total(kind))).into()
+        FailureKind::VARIANTS.iter().map(|kind| (*kind, total(*kind))).collect()
     }
 
     /// Returns the series that an operator should look at.

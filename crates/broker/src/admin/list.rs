@@ -17,27 +17,28 @@ use courant_engine::{
     MessageId, Name, Part, QueueId, Refusal,
 };
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 /// The most batches of messages that one request searches for matching dead letters.
 const SEARCHED_MAX: usize = 10;
 
-courant_engine::named_enum! {
-    /// A type of resource that can be listed.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-    #[allow(missing_docs)]
-    pub enum Collection;
-    Queues => "queues",
+/// A type of resource that can be listed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
+#[allow(missing_docs)]
+pub enum Collection {
+    Queues,
     /// Exchanges, including topics.
-    Exchanges => "exchanges",
-    Bindings => "bindings",
-    Subscriptions => "subscriptions",
-    Sessions => "sessions",
+    Exchanges,
+    Bindings,
+    Subscriptions,
+    Sessions,
     /// Background operations.
-    Workers => "workers",
-    Namespaces => "namespaces",
+    Workers,
+    Namespaces,
     /// The messages of one queue. Listing has no side effects and requires the consume permission.
-    Messages => "messages",
-    Schedules => "schedules",
+    Messages,
+    Schedules,
 }
 
 /// A request for one page of a list.
@@ -232,6 +233,11 @@ impl Collection {
     /// Returns the name of the collection in the protocols.
     pub fn name(self) -> &'static str {
         self.as_str()
+    }
+
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 }
 

@@ -1,6 +1,7 @@
 //! The status of a cluster as one node sees it. `GET /v1/cluster` returns it as JSON.
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 /// The status of a cluster. With several shards, the leader, the term, and the roles and lags of
 /// the nodes are those of shard 0, and the state is the worst one of any shard.
@@ -93,27 +94,33 @@ pub struct PlacementStatus {
     pub replica_moves: u64,
 }
 
-courant_engine::named_enum! {
-    /// Whether a cluster accepts clients.
-    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[serde(rename_all = "kebab-case")]
-    #[non_exhaustive]
-    #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-    pub enum ClusterState;
-
+/// Whether a cluster accepts clients.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub enum ClusterState {
     /// The broker is not part of a cluster.
     #[default]
-    Standalone => "standalone",
+    Standalone,
     /// This node is waiting to create or join the cluster.
-    Forming => "forming",
+    Forming,
     /// There is a leader, and all members are online.
-    Healthy => "healthy",
+    Healthy,
     /// There is a leader, but a member is offline or catching up.
-    Degraded => "degraded",
+    Degraded,
     /// This node reaches a majority, but there is no working leader at the moment.
-    NoLeader => "no-leader",
+    NoLeader,
     /// This node cannot reach a majority of the members.
-    NoMajority => "no-majority",
+    NoMajority,
+}
+
+impl ClusterState {
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
 }
 
 /// The status of one node. For a node that is offline, the values are the last known ones.
@@ -153,21 +160,27 @@ pub struct NodeStatus {
     pub repairing: bool,
 }
 
-courant_engine::named_enum! {
-    /// The role of a node.
-    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[serde(rename_all = "kebab-case")]
-    #[non_exhaustive]
-    #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-    pub enum NodeRole;
-
+/// The role of a node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub enum NodeRole {
     /// The node serves all clients.
-    Leader => "leader",
+    Leader,
     /// The node votes, stores all messages, and forwards its clients to the leader.
-    Follower => "follower",
+    Follower,
     /// The node is copying the data, and does not vote yet.
-    Joining => "joining",
+    Joining,
     /// The node is a configured peer, but not a member.
     #[default]
-    Peer => "peer",
+    Peer,
+}
+
+impl NodeRole {
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
 }

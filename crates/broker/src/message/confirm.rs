@@ -1,18 +1,31 @@
 //! Publisher confirms and their durability levels.
 
 use courant_engine::MessageId;
+use strum::IntoStaticStr;
 
-courant_engine::named_enum! {
-    /// The durability of a message at the time it is confirmed.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-    pub enum ConfirmLevel: word;
-
+/// The durability of a message at the time it is confirmed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
+pub enum ConfirmLevel {
     /// The message is in the broker's memory.
-    Memory => "memory",
+    Memory,
     /// The message has been written to the operating system, but not necessarily synced.
-    Written => "written",
+    Written,
     /// The message has been synced to disk. In a cluster, this would mean on a quorum of nodes.
-    Committed => "committed",
+    Committed,
+}
+
+impl ConfirmLevel {
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
+    }
 }
 
 /// The confirmation that the broker has accepted a message.

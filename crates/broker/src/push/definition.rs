@@ -4,6 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+use strum::{IntoStaticStr, VariantArray};
 
 /// The prefix of a secret's text form, from the Standard Webhooks specification.
 const PREFIX: &str = "whsec_";
@@ -42,20 +43,33 @@ pub(super) fn random<const N: usize>() -> Result<[u8; N], String> {
     Ok(bytes)
 }
 
-courant_engine::named_enum! {
-    /// How a webhook sends the headers of a message.
-    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[serde(rename_all = "lowercase")]
-    #[non_exhaustive]
-    pub enum MessageHeaders: from_word;
-
+/// How a webhook sends the headers of a message.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, VariantArray,
+)]
+#[strum(serialize_all = "snake_case")]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum MessageHeaders {
     /// As one HTTP header each.
     #[default]
-    Separate => "separate",
+    Separate,
     /// As a JSON object of limited size in one HTTP header.
-    Json => "json",
+    Json,
     /// Not at all.
-    None => "none",
+    None,
+}
+
+impl MessageHeaders {
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    /// Returns the variant with this name.
+    pub fn from_word(word: &str) -> Option<Self> {
+        Self::VARIANTS.iter().copied().find(|it| it.as_str() == word)
+    }
 }
 
 /// A stored push subscription. Two values are equal if nothing has changed between them. The

@@ -5,65 +5,78 @@ use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use strum::{IntoStaticStr, VariantArray};
 
 /// The number of bytes that are kept of the description of a state.
 const DETAIL_BYTES_MAX: usize = 1024;
 
-courant_engine::named_enum! {
-    /// The state of a push subscription. More variants may be added in later releases.
-    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[non_exhaustive]
-    pub enum PushState;
-
+/// The state of a push subscription. More variants may be added in later releases.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, VariantArray,
+)]
+#[strum(serialize_all = "snake_case")]
+#[non_exhaustive]
+pub enum PushState {
     /// The sender has not reported yet.
     #[default]
-    Starting => "starting",
+    Starting,
     /// The subscription consumes its queue or, for dial-back, is connected.
-    Active => "active",
+    Active,
     /// A user or a 410 response paused the subscription. The sender need not report this.
-    Paused => "paused",
+    Paused,
     /// The endpoint asked the broker to wait, with 429 or `Retry-After`.
-    Throttled => "throttled",
+    Throttled,
     /// The broker cannot connect, and keeps trying.
-    Unreachable => "unreachable",
+    Unreachable,
     /// The allowlist does not permit the URL.
-    Denied => "denied",
+    Denied,
     /// The owner no longer exists, or may not consume the queue.
-    Unauthorized => "unauthorized",
+    Unauthorized,
     /// The queue does not exist.
-    NoQueue => "no_queue",
+    NoQueue,
     /// No sender is registered. The sender need not report this.
-    Stopped => "stopped",
+    Stopped,
 }
 
 impl PushState {
     /// All variants.
-    pub const ALL: &'static [Self] = &Self::VARIANTS;
+    pub const ALL: &'static [Self] = Self::VARIANTS;
+
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
 }
 
-courant_engine::named_enum! {
-    /// The result of a request or connection attempt. More variants may be added in later releases.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-    #[non_exhaustive]
-    pub enum PushOutcome;
-
+/// The result of a request or connection attempt. More variants may be added in later releases.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, VariantArray,
+)]
+#[strum(serialize_all = "snake_case")]
+#[non_exhaustive]
+pub enum PushOutcome {
     /// The status was 2xx, or a dial-back connection was established.
-    Delivered => "delivered",
+    Delivered,
     /// The status was an error or a redirect, or the request timed out. The message was nacked.
-    Failed => "failed",
+    Failed,
     /// The response had a `Courant-Reject` header.
-    Rejected => "rejected",
+    Rejected,
     /// The status was 429, or 503 with `Retry-After`.
-    Throttled => "throttled",
+    Throttled,
     /// The status was 410.
-    Gone => "gone",
+    Gone,
     /// The broker could not connect.
-    Unreachable => "unreachable",
+    Unreachable,
 }
 
 impl PushOutcome {
     /// All variants.
-    pub const ALL: &'static [Self] = &Self::VARIANTS;
+    pub const ALL: &'static [Self] = Self::VARIANTS;
+
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
 }
 
 /// A response of the endpoint, or the failure to get one.

@@ -31,6 +31,7 @@ use courant_storage::{Purpose, Ticket, Urgency};
 use merge::merge;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use strum::{IntoStaticStr, VariantArray};
 
 /// The publisher name that consumers see.
 pub(crate) const PUBLISHER: &str = "schedule";
@@ -39,26 +40,43 @@ const UPCOMING: usize = 5;
 /// The delay after which a run counts as missed.
 const LATE_MS: u64 = 60_000;
 
-courant_engine::named_enum! {
-    /// How to handle runs that were due while the broker was down. More variants may be added in
-    /// later releases.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-    #[serde(rename_all = "lowercase")]
-    #[non_exhaustive]
-    pub enum Missed: from_word, word;
-
+/// How to handle runs that were due while the broker was down. More variants may be added in
+/// later releases.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, IntoStaticStr, VariantArray,
+)]
+#[strum(serialize_all = "snake_case")]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Missed {
     /// Runs once for all missed times.
     #[default]
-    Once => "once",
+    Once,
     /// Runs once for each missed time, up to the last 1,000.
-    All => "all",
+    All,
     /// Skips the missed runs.
-    Skip => "skip",
+    Skip,
 }
 
 impl Missed {
     /// All variants.
-    pub const ALL: [Self; 3] = Self::VARIANTS;
+    pub const ALL: [Self; 3] = [Self::Once, Self::All, Self::Skip];
+
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    /// Returns the variant with this name.
+    pub fn from_word(word: &str) -> Option<Self> {
+        Self::VARIANTS.iter().copied().find(|it| it.as_str() == word)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
+    }
 }
 
 /// The settings with which to create or change a schedule.

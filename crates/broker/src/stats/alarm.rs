@@ -20,24 +20,35 @@
 
 use courant_engine::Refusal;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use strum::IntoStaticStr;
 
-courant_engine::named_enum! {
-    /// A resource that is running low.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-    pub enum Alarm: word;
-
+/// A resource that is running low.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
+pub enum Alarm {
     /// The memory limit is exceeded.
-    Memory => "memory",
+    Memory,
     /// Free disk space is low.
-    Disk => "disk",
+    Disk,
 }
 
 impl Alarm {
     /// All alarms.
-    pub const ALL: [Self; 2] = Self::VARIANTS;
+    pub const ALL: [Self; 2] = [Self::Memory, Self::Disk];
 
     fn bit(self) -> u8 {
         1 << self as u8
+    }
+
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
     }
 }
 

@@ -13,28 +13,39 @@ use crate::name::Name;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use strum::IntoStaticStr;
 
 pub use pattern::Pattern;
 pub(crate) use pattern::Scope;
 
-named_enum! {
-    /// An operation on a queue, topic or exchange that requires a permission.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-    pub enum Operation: word;
-
+/// An operation on a queue, topic or exchange that requires a permission.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
+pub enum Operation {
     /// Declare, delete, bind or change settings.
-    Configure = 1 => "configure",
+    Configure = 1,
     /// Publish.
-    Publish = 2 => "publish",
+    Publish = 2,
     /// Subscribe, claim and acknowledge.
-    Consume = 4 => "consume",
+    Consume = 4,
     /// Read counts and settings.
-    Inspect = 8 => "inspect",
+    Inspect = 8,
 }
 
 impl Operation {
     /// All operations.
     pub const ALL: [Self; 4] = [Self::Publish, Self::Consume, Self::Configure, Self::Inspect];
+
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
+    }
 }
 
 /// A set of operations.

@@ -18,29 +18,41 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use strum::{IntoStaticStr, VariantArray};
 
 /// The maximum size of an encoded filter.
 pub const FILTER_BYTES_MAX: usize = 8192;
 
-named_enum! {
-    /// Selects which headers of a filter must match.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-    #[repr(u8)]
-    pub enum HeaderMode: from_word, word;
-
+/// Selects which headers of a filter must match.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    IntoStaticStr,
+    VariantArray,
+)]
+#[strum(serialize_all = "kebab-case")]
+#[repr(u8)]
+pub enum HeaderMode {
     /// All headers must match, ignoring those that start with `x-`.
-    All = 1 => "all",
+    All = 1,
     /// At least one header must match, ignoring those that start with `x-`.
-    Any = 2 => "any",
+    Any = 2,
     /// All headers must match, including those that start with `x-`.
-    AllWithX = 3 => "all-with-x",
+    AllWithX = 3,
     /// At least one header must match, including those that start with `x-`.
-    AnyWithX = 4 => "any-with-x",
+    AnyWithX = 4,
 }
 
 impl HeaderMode {
     fn from_number(number: u8) -> Option<Self> {
-        Self::VARIANTS.into_iter().find(|it| *it as u8 == number)
+        Self::VARIANTS.iter().copied().find(|it| *it as u8 == number)
     }
 
     fn looks_at(self, name: &str) -> bool {
@@ -49,6 +61,22 @@ impl HeaderMode {
 
     fn wants_all(self) -> bool {
         matches!(self, Self::All | Self::AllWithX)
+    }
+
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    /// Returns the variant with this name.
+    pub fn from_word(word: &str) -> Option<Self> {
+        Self::VARIANTS.iter().copied().find(|it| it.as_str() == word)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
     }
 }
 

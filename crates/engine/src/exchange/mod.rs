@@ -19,6 +19,7 @@ use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::partition::ShardSet;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use strum::{IntoStaticStr, VariantArray};
 pub use table::Table;
 pub use trie::has_wildcard;
 pub(crate) use trie::{Step, steps};
@@ -48,23 +49,58 @@ const INTERNAL: u8 = 1;
 const AUTO_DELETE: u8 = 2;
 const ALTERNATE: u8 = 3;
 
-named_enum! {
-    /// The type of an exchange, which determines how it routes. The numbers are part of the storage
-    /// format.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-    #[repr(u8)]
-    pub enum ExchangeKind: from_word, from_number, word;
-
+/// The type of an exchange, which determines how it routes. The numbers are part of the storage
+/// format.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    IntoStaticStr,
+    VariantArray,
+)]
+#[strum(serialize_all = "snake_case")]
+#[repr(u8)]
+pub enum ExchangeKind {
     /// Routes to the bindings whose key equals the routing key.
-    Direct = 1 => "direct",
+    Direct = 1,
     /// Routes to every binding. A Courant topic is an exchange of this type.
-    Fanout = 2 => "fanout",
+    Fanout = 2,
     /// Routes to the bindings whose pattern matches the routing key.
-    Topic = 3 => "topic",
+    Topic = 3,
     /// Routes to the bindings whose filter matches the message's headers.
-    Headers = 4 => "headers",
+    Headers = 4,
     /// Routes to one binding, chosen by a hash of the routing key in proportion to the weights.
-    Hash = 5 => "hash",
+    Hash = 5,
+}
+
+impl ExchangeKind {
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    /// Returns the variant with this name.
+    pub fn from_word(word: &str) -> Option<Self> {
+        Self::VARIANTS.iter().copied().find(|it| it.as_str() == word)
+    }
+
+    /// Returns the variant with this number.
+    pub fn from_number(number: u8) -> Option<Self> {
+        Self::VARIANTS.iter().copied().find(|it| *it as u8 == number)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
+    }
 }
 
 /// The options with which a client declares an exchange.

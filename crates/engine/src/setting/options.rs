@@ -3,20 +3,40 @@
 use crate::limits::VISIBILITY_MS_DEFAULT;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
+use strum::{IntoStaticStr, VariantArray};
 
-named_enum! {
-    /// What a full queue does with a new message. The numbers are part of the storage format.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-    #[repr(u8)]
-    pub enum Overflow: from_number, word;
-
+/// What a full queue does with a new message. The numbers are part of the storage format.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, IntoStaticStr, VariantArray,
+)]
+#[strum(serialize_all = "kebab-case")]
+#[repr(u8)]
+pub enum Overflow {
     /// The message is rejected.
     #[default]
-    Reject = 1 => "reject",
+    Reject = 1,
     /// The publisher waits for a limited time. If the queue is still full, the message is rejected.
-    Block = 2 => "block",
+    Block = 2,
     /// The message is accepted, and the oldest ready messages are dropped.
-    DropOldest = 3 => "drop-oldest",
+    DropOldest = 3,
+}
+
+impl Overflow {
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    /// Returns the variant with this number.
+    pub fn from_number(number: u8) -> Option<Self> {
+        Self::VARIANTS.iter().copied().find(|it| *it as u8 == number)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
+    }
 }
 
 /// The basic settings of a queue. `None` means that a limit or feature is off.

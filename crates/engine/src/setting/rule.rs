@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use strum::{IntoStaticStr, VariantArray};
 
 use crate::bugs::Bug;
 use crate::collections::OrderBy as _;
@@ -38,32 +39,40 @@ const SIZE_LIMITS: usize = 2;
 const ARBITRARY: &str = "zq";
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
 
-named_enum! {
-    /// The objects that a policy applies to. The numbers are part of the storage format.
-    /// The names are the same as in `RabbitMQ`.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-    #[non_exhaustive]
-    #[repr(u8)]
-    pub enum ApplyTo: from_word;
-
+/// The objects that a policy applies to. The numbers are part of the storage format.
+/// The names are the same as in `RabbitMQ`.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, IntoStaticStr, VariantArray,
+)]
+#[strum(serialize_all = "snake_case")]
+#[non_exhaustive]
+#[repr(u8)]
+pub enum ApplyTo {
     /// Queues and exchanges.
     #[default]
-    All = 1 => "all",
+    All = 1,
     /// Queues of every type.
-    Queues = 2 => "queues",
+    Queues = 2,
     /// Exchanges.
-    Exchanges = 3 => "exchanges",
+    Exchanges = 3,
     /// Classic and native queues.
-    ClassicQueues = 4 => "classic_queues",
+    ClassicQueues = 4,
     /// Quorum queues.
-    QuorumQueues = 5 => "quorum_queues",
+    QuorumQueues = 5,
     /// Streams, which Courant does not have. Such a policy is stored, but has no effect.
-    Streams = 6 => "streams",
+    Streams = 6,
 }
 
 impl ApplyTo {
     /// All values.
-    pub const ALL: [Self; 6] = Self::VARIANTS;
+    pub const ALL: [Self; 6] = [
+        Self::All,
+        Self::Queues,
+        Self::Exchanges,
+        Self::ClassicQueues,
+        Self::QuorumQueues,
+        Self::Streams,
+    ];
 
     /// Returns true if this includes queues of a type, or exchanges for `None`.
     fn includes(self, queue: Option<QueueType>) -> bool {
@@ -75,6 +84,16 @@ impl ApplyTo {
             Self::QuorumQueues => queue == Some(QueueType::Quorum),
             Self::Streams => false,
         }
+    }
+
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    /// Returns the variant with this name.
+    pub fn from_word(word: &str) -> Option<Self> {
+        Self::VARIANTS.iter().copied().find(|it| it.as_str() == word)
     }
 }
 

@@ -1,21 +1,28 @@
 //! The frame type numbers, in one table for commands and one for replies.
 
-use crate::named_enum::named_enum;
+#![expect(missing_docs, reason = "strum derives `into_str` without a comment")]
+
+use strum::{Display, IntoStaticStr, VariantArray};
 
 macro_rules! kinds {
     ($(#[$doc:meta])* $name:ident { $($variant:ident = $number:literal $word:literal,)* }) => {
-        named_enum! {
-            $(#[$doc])*
-            #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-            #[allow(missing_docs)]
-            #[repr(u8)]
-            pub enum $name;
-            $($variant = $number => $word,)*
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Display, IntoStaticStr, VariantArray)]
+        #[strum(const_into_str)]
+        #[allow(missing_docs)]
+        #[repr(u8)]
+        pub enum $name {
+            $(#[strum(serialize = $word)] $variant = $number,)*
         }
 
         impl $name {
+            /// Returns the name that the specification uses.
+            pub const fn name(self) -> &'static str {
+                self.into_str()
+            }
+
             /// All of them.
-            pub const ALL: &'static [Self] = &Self::VARIANTS;
+            pub const ALL: &'static [Self] = Self::VARIANTS;
 
             /// The first byte of its frames.
             #[inline]

@@ -4,37 +4,48 @@
 //! checks that the lengths are consistent and skips unknown properties, because a newer server may
 //! add some. On both sides, iterating afterward cannot fail.
 
+#![expect(missing_docs, reason = "strum derives `into_str` without a comment")]
+
 use super::body::{Body, push_str16, push_str32};
 use super::error::WireError;
 use crate::limits::{Limits, MS_MAX};
-use crate::named_enum::named_enum;
+use strum::{Display, IntoStaticStr, VariantArray};
 
-named_enum! {
-    /// The tags of properties.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-    #[allow(missing_docs)]
-    #[repr(u8)]
-    pub enum Tag;
-
-    ContentType = 1 => "content type",
-    ContentEncoding = 2 => "content encoding",
-    Header = 3 => "header",
-    CorrelationId = 4 => "correlation id",
-    ReplyTo = 5 => "reply to",
-    Timestamp = 6 => "timestamp",
-    AppId = 7 => "app id",
-    UserId = 8 => "user id",
-    TimeToLive = 9 => "time to live",
-    Priority = 10 => "priority",
-    OrderingKey = 11 => "ordering key",
-    Delay = 12 => "delay",
-    DeliverAt = 13 => "deliver at",
-    DedupKey = 14 => "deduplication key",
+/// The tags of properties.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Display, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "snake_case", const_into_str)]
+#[allow(missing_docs)]
+#[repr(u8)]
+pub enum Tag {
+    #[strum(serialize = "content type")]
+    ContentType = 1,
+    #[strum(serialize = "content encoding")]
+    ContentEncoding = 2,
+    Header = 3,
+    #[strum(serialize = "correlation id")]
+    CorrelationId = 4,
+    #[strum(serialize = "reply to")]
+    ReplyTo = 5,
+    Timestamp = 6,
+    #[strum(serialize = "app id")]
+    AppId = 7,
+    #[strum(serialize = "user id")]
+    UserId = 8,
+    #[strum(serialize = "time to live")]
+    TimeToLive = 9,
+    Priority = 10,
+    #[strum(serialize = "ordering key")]
+    OrderingKey = 11,
+    Delay = 12,
+    #[strum(serialize = "deliver at")]
+    DeliverAt = 13,
+    #[strum(serialize = "deduplication key")]
+    DedupKey = 14,
 }
 
 impl Tag {
     /// All of them, in the order of their numbers.
-    pub const ALL: [Self; 14] = Self::VARIANTS;
+    pub const ALL: [Self; 14] = crate::variants::all();
 
     /// The byte before its value.
     pub const fn number(self) -> u8 {
@@ -44,6 +55,11 @@ impl Tag {
     /// The one with that number.
     pub fn of(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|tag| tag.number() == number)
+    }
+
+    /// Returns the name that the specification uses.
+    pub const fn name(self) -> &'static str {
+        self.into_str()
     }
 }
 

@@ -1,45 +1,46 @@
 //! MQTT packet framing: a byte with the type and flags, the remaining length, and the contents.
 
+#![expect(missing_docs, reason = "strum derives `into_str` without a comment")]
+
 use super::fields::Fields;
 use super::{Version, WireError, reason};
-use crate::named_enum::named_enum;
+use strum::{Display, IntoStaticStr, VariantArray};
 
-named_enum! {
-    /// The packet type, numbered as in the MQTT specification.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-    #[repr(u8)]
-    pub enum PacketKind;
-
+/// The packet type, numbered as in the MQTT specification.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Display, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "UPPERCASE", const_into_str)]
+#[repr(u8)]
+pub enum PacketKind {
     /// A connection request.
-    Connect = 1 => "CONNECT",
+    Connect = 1,
     /// The response to a connection request.
-    ConnAck => "CONNACK",
+    ConnAck,
     /// A message.
-    Publish => "PUBLISH",
+    Publish,
     /// The acknowledgment of a `QoS` 1 message.
-    PubAck => "PUBACK",
+    PubAck,
     /// The first acknowledgment of a `QoS` 2 message.
-    PubRec => "PUBREC",
+    PubRec,
     /// The sender will not send it again.
-    PubRel => "PUBREL",
+    PubRel,
     /// The final acknowledgment of a `QoS` 2 message.
-    PubComp => "PUBCOMP",
+    PubComp,
     /// A subscribe request.
-    Subscribe => "SUBSCRIBE",
+    Subscribe,
     /// The response to a subscribe request.
-    SubAck => "SUBACK",
+    SubAck,
     /// An unsubscribe request.
-    Unsubscribe => "UNSUBSCRIBE",
+    Unsubscribe,
     /// The response to an unsubscribe request.
-    UnsubAck => "UNSUBACK",
+    UnsubAck,
     /// A keepalive request.
-    PingReq => "PINGREQ",
+    PingReq,
     /// Yes.
-    PingResp => "PINGRESP",
+    PingResp,
     /// Somebody goes.
-    Disconnect => "DISCONNECT",
+    Disconnect,
     /// A step of enhanced authentication.
-    Auth => "AUTH",
+    Auth,
 }
 
 impl PacketKind {
@@ -54,6 +55,11 @@ impl PacketKind {
             Self::PubRel | Self::Subscribe | Self::Unsubscribe => Some(0b0010),
             _ => Some(0),
         }
+    }
+
+    /// Returns the name that the specification uses.
+    pub const fn name(self) -> &'static str {
+        self.into_str()
     }
 }
 

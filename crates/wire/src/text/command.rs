@@ -1,14 +1,16 @@
 //! Decoded commands. They borrow from the input, and their options are validated against the table.
 
+#![expect(missing_docs, reason = "strum derives `into_str` without a comment")]
+
 use super::destination::Destination;
 use super::error::WireError;
 use super::options::{Handles, Options};
 use super::verb::Verb;
 use crate::admin::Collection;
 use crate::id::Handle;
-use crate::named_enum::named_enum;
 use serde::Deserialize;
 use serde::de::value::{Error, StrDeserializer};
+use strum::{Display, IntoStaticStr, VariantArray};
 
 /// What the beginning of some input is.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -299,22 +301,28 @@ impl<'a> Settle<'a> {
     }
 }
 
-named_enum! {
-    /// The level a publisher waits for.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-    pub enum Confirm;
-
+/// The level a publisher waits for.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display, IntoStaticStr, VariantArray,
+)]
+#[strum(serialize_all = "snake_case", const_into_str)]
+pub enum Confirm {
     /// In the memory of the server.
-    Memory => "memory",
+    Memory,
     /// Written to the log, not yet synced.
-    Written => "written",
+    Written,
     /// Synced; in a cluster, on a quorum.
-    Committed => "committed",
+    Committed,
 }
 
 impl Confirm {
     /// The level that `word` names.
     pub fn parse(word: &[u8]) -> Option<Self> {
-        Self::VARIANTS.into_iter().find(|level| level.name().as_bytes() == word)
+        Self::VARIANTS.iter().copied().find(|level| level.name().as_bytes() == word)
+    }
+
+    /// Returns the name that the specification uses.
+    pub const fn name(self) -> &'static str {
+        self.into_str()
     }
 }

@@ -3,27 +3,35 @@
 //! DECLARE also accepts `namespace:NAME`. DECLARE and DELETE accept `policy:NAME` and
 //! `schedule:NAME`, and RUN accepts only the latter.
 
+#![expect(missing_docs, reason = "strum derives `into_str` without a comment")]
+
 use super::options::split_at_colon;
 use crate::escape::{NameError, Text};
-use crate::named_enum::named_enum;
+use strum::{Display, IntoStaticStr};
 
-named_enum! {
-    /// What kind of thing a destination names.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-    pub enum DestinationKind;
-
+/// What kind of thing a destination names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Display, IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
+pub enum DestinationKind {
     /// `queue:`
-    Queue => "queue",
+    Queue,
     /// `topic:`
-    Topic => "topic",
+    Topic,
     /// `exchange:`
-    Exchange => "exchange",
+    Exchange,
     /// `namespace:`, of DECLARE only.
-    Namespace => "namespace",
+    Namespace,
     /// `schedule:`, of DECLARE, DELETE and RUN.
-    Schedule => "schedule",
+    Schedule,
     /// `policy:`, of DECLARE and DELETE.
-    Policy => "policy",
+    Policy,
+}
+
+impl DestinationKind {
+    /// Returns the name that the specification uses.
+    pub const fn name(self) -> &'static str {
+        self.into_str()
+    }
 }
 
 /// A destination as it stands on the line. Two that are equal mean the same; two that differ may

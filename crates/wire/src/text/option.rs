@@ -4,9 +4,11 @@
 //! it, and its description in the specification. DECLARE also accepts queue settings, whose table
 //! is in the broker.
 
+#![expect(missing_docs, reason = "strum derives `into_str` without a comment")]
+
 use super::verb::Verb;
 use crate::limits::MS_MAX;
-use crate::named_enum::named_enum;
+use strum::{Display, IntoStaticStr};
 
 /// The form of an option's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,14 +67,21 @@ impl HeaderForm {
     }
 }
 
-named_enum! {
-    /// How the broker treats a valid option. Its name is the word in the specification.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub enum Support;
+/// How the broker treats a valid option. Its name is the word in the specification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Display, IntoStaticStr)]
+#[strum(serialize_all = "snake_case", const_into_str)]
+pub enum Support {
     /// The broker acts on it.
-    Acts => "acts",
+    Acts,
     /// The broker carries it to the consumer and does not look at it.
-    Carried => "carried",
+    Carried,
+}
+
+impl Support {
+    /// Returns the name that the specification uses.
+    pub const fn name(self) -> &'static str {
+        self.into_str()
+    }
 }
 
 /// One row of [`OPTIONS`].

@@ -1,48 +1,49 @@
 //! The table of command verbs.
 
-use crate::named_enum::named_enum;
+#![expect(missing_docs, reason = "strum derives `into_str` without a comment")]
 
-named_enum! {
-    /// The first word of a command.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-    #[allow(missing_docs)]
-    pub enum Verb;
+use strum::{Display, IntoStaticStr, VariantArray};
 
+/// The first word of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Display, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "UPPERCASE", const_into_str)]
+#[allow(missing_docs)]
+pub enum Verb {
     // Parsing tries the rows in order, so frequent verbs come first.
-    Pub = 1 => "PUB",
-    Ack = 4 => "ACK",
-    Nack = 5 => "NACK",
-    Ping = 9 => "PING",
-    Pong = 10 => "PONG",
-    Credit = 8 => "CREDIT",
-    Sub = 2 => "SUB",
-    Unsub = 3 => "UNSUB",
-    Reject = 6 => "REJECT",
-    Extend = 7 => "EXTEND",
-    Get = 15 => "GET",
-    Connect = 0 => "CONNECT",
-    Declare = 11 => "DECLARE",
-    Delete = 12 => "DELETE",
-    Bind = 13 => "BIND",
-    Unbind = 14 => "UNBIND",
-    Purge = 16 => "PURGE",
-    List = 17 => "LIST",
-    Stats = 18 => "STATS",
-    Move = 19 => "MOVE",
-    Explain = 20 => "EXPLAIN",
-    Rewind = 21 => "REWIND",
-    Fork = 22 => "FORK",
-    Run = 23 => "RUN",
-    Begin = 24 => "BEGIN",
-    Commit = 25 => "COMMIT",
-    Rollback = 26 => "ROLLBACK",
-    Quit = 27 => "QUIT",
-    Admin = 28 => "ADMIN",
+    Pub = 1,
+    Ack = 4,
+    Nack = 5,
+    Ping = 9,
+    Pong = 10,
+    Credit = 8,
+    Sub = 2,
+    Unsub = 3,
+    Reject = 6,
+    Extend = 7,
+    Get = 15,
+    Connect = 0,
+    Declare = 11,
+    Delete = 12,
+    Bind = 13,
+    Unbind = 14,
+    Purge = 16,
+    List = 17,
+    Stats = 18,
+    Move = 19,
+    Explain = 20,
+    Rewind = 21,
+    Fork = 22,
+    Run = 23,
+    Begin = 24,
+    Commit = 25,
+    Rollback = 26,
+    Quit = 27,
+    Admin = 28,
 }
 
 impl Verb {
     /// Every verb, the most frequent first.
-    pub const ALL: [Self; 29] = Self::VARIANTS;
+    pub const ALL: [Self; 29] = crate::variants::all();
 
     /// The verb that `word` names, in any case.
     pub fn parse(word: &[u8]) -> Option<Self> {
@@ -52,5 +53,10 @@ impl Verb {
     /// A set of one.
     pub(crate) const fn bit(self) -> u32 {
         1 << self as u32
+    }
+
+    /// Returns the name that the specification uses.
+    pub const fn name(self) -> &'static str {
+        self.into_str()
     }
 }

@@ -3,6 +3,7 @@
 
 use super::Row;
 use courant_engine::{QueueContents, Repeated, SampledQueue, Unbound};
+use strum::IntoStaticStr;
 
 /// Recent outcomes are those of the last one to two such periods.
 const PERIOD_MS: u64 = 30_000;
@@ -13,25 +14,24 @@ const LOOP_RETURNS_MIN: u64 = 10;
 /// The number of ready or unacked messages that counts as large.
 const MANY: u64 = 100;
 
-courant_engine::named_enum! {
-    /// A reason why a queue needs attention, in the order in which the overview ranks queues.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-    pub(crate) enum Trouble;
-
-    Full => "full",
-    Unreachable => "unreachable",
-    Looping => "looping",
-    TimingOut => "timing-out",
-    Failing => "failing",
-    NotAcking => "not-acking",
-    Blocked => "blocked",
-    Growing => "growing",
-    Paused => "paused",
-    NoConsumers => "no-consumers",
-    NoDeadLetterDestination => "no-dead-letter-destination",
-    Discarding => "discarding",
+/// A reason why a queue needs attention, in the order in which the overview ranks queues.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
+pub(crate) enum Trouble {
+    Full,
+    Unreachable,
+    Looping,
+    TimingOut,
+    Failing,
+    NotAcking,
+    Blocked,
+    Growing,
+    Paused,
+    NoConsumers,
+    NoDeadLetterDestination,
+    Discarding,
     // Shards exchange these ranks, so a new one comes last.
-    Unbound => "unbound",
+    Unbound,
 }
 
 impl Trouble {
@@ -44,6 +44,11 @@ impl Trouble {
                 | Self::Discarding
                 | Self::Unbound
         )
+    }
+
+    /// Returns the name that the protocols and logs use.
+    pub(crate) fn as_str(self) -> &'static str {
+        self.into()
     }
 }
 

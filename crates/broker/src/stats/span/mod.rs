@@ -10,17 +10,30 @@ pub use context::{TRACEPARENT, TRACESTATE, TraceContext};
 
 use courant_engine::MessageId;
 use std::net::IpAddr;
+use strum::IntoStaticStr;
 
-courant_engine::named_enum! {
-    /// The operation that a span covers. More variants may be added in later releases.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-    #[non_exhaustive]
-    pub enum Step: word;
-
+/// The operation that a span covers. More variants may be added in later releases.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
+#[non_exhaustive]
+pub enum Step {
     /// From the admission of a message until it is committed or rejected.
-    Publish => "publish",
+    Publish,
     /// From the delivery of a message until it is acked, nacked, rejected or requeued.
-    Deliver => "deliver",
+    Deliver,
+}
+
+impl Step {
+    /// Returns the name that the protocols and logs use.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(self) -> &'static str {
+        self.as_str()
+    }
 }
 
 /// The publishing or delivery of one message, as a span of a trace.
