@@ -47,7 +47,10 @@ pub fn is_wal_file(name: &str) -> bool {
 pub(crate) fn refuse_foreign(names: &[String]) -> Result<(), OpenError> {
     // A new volume has `lost+found`. A cluster node keeps its other shards in `shards`.
     let others = [LOCK_NAME, CLUSTER_DIRECTORY, "lost+found", "shards"];
-    let is_ours = |name: &&String| is_wal_file(name) || others.contains(&name.as_str());
+    // A node can fetch the keys of an identity provider before its cluster has formed.
+    let is_ours = |name: &&String| {
+        is_wal_file(name) || others.contains(&name.as_str()) || name.starts_with("jwt-keys-")
+    };
     let foreign = names.iter().find(|name| !is_ours(name));
     foreign.map_or(Ok(()), |file| Err(OpenError::Foreign { file: file.clone() }))
 }

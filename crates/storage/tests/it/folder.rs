@@ -157,6 +157,13 @@ fn a_newer_folder_a_foreign_one_and_a_wrong_size_are_refused() {
 }
 
 #[test]
+fn the_keys_of_an_identity_provider_can_precede_the_log() {
+    let disk = SimDisk::new();
+    disk.mount().create("jwt-keys-0.json").unwrap();
+    assert!(open(&disk).is_ok());
+}
+
+#[test]
 fn one_copy_of_the_manifest_is_mended_by_the_other() {
     type Harm = fn(&SimDisk, &str);
     let harms: [Harm; 3] = [
