@@ -6,6 +6,7 @@ mod failover;
 mod forming;
 mod forwarding;
 mod mistakes;
+mod placement;
 mod repair;
 mod resuming;
 mod runbooks;
