@@ -196,6 +196,13 @@ impl Routed<'_> {
         self.0.explain_publishing(to)
     }
 
+    /// Like [`Self::has_exchange`], but looks only on the shard of `other`, so that it needs no
+    /// further one.
+    #[doc(hidden)]
+    pub async fn has_exchange_beside(self, name: &str, other: &str) -> bool {
+        self.0.owner(name) == self.0.owner(other) && self.has_exchange(name).await
+    }
+
     /// Returns the original of each message of a transaction if all are duplicates, once those
     /// are committed. `source` is the queue of [`Session::commit_in`].
     #[doc(hidden)]

@@ -128,19 +128,14 @@ impl Logins {
 async fn follow(authenticator: Weak<Authenticator>, partition: Partition) -> Option<()> {
     loop {
         let link = Link::open(&partition, 0, &Hello::internal("/"), None);
-        let refusal = loop {
+        loop {
             let known = authenticator.upgrade()?.directory().version;
             match Update::fetch(&link, known, |known, key| FetchUsers { known, key }.request())
                 .await
             {
                 Ok(update) => authenticator.upgrade()?.update(update),
-                Err(refusal) => break refusal,
+                Err(_) => break,
             }
-        };
-        // The leader runs a release that has no stored users.
-        if refusal == Refusal::NotSupported {
-            authenticator.upgrade()?.update(Update::default());
-            tokio::time::sleep(9 * RETRY).await;
         }
         tokio::time::sleep(RETRY).await;
     }

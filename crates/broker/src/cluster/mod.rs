@@ -15,7 +15,7 @@ mod entry;
 mod export;
 mod frontend;
 mod home;
-mod link;
+pub(crate) mod link;
 mod local;
 mod logins;
 mod replica;

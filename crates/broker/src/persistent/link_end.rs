@@ -3,8 +3,8 @@
 //! It holds that client's ID and will. It describes both to the home, so that the next leader can
 //! take them over, and it passes the will to the leader's adapter when the link ends.
 
+use super::linked::{Adapter, ClientCounts, LeftWill};
 use super::replay::Step;
-use super::router::{Adapter, ClientCounts, LeftWill};
 use super::{ClientIdGuard, ClientState, Persistent, ReplayStart, Retain, StoredWill, WillId};
 use crate::delivery::link::frame::event;
 use crate::delivery::link::journal::LinkState;

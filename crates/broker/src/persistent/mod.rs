@@ -15,13 +15,15 @@ mod deliveries;
 mod extension;
 mod groups;
 pub(crate) mod link_end;
+pub(crate) mod linked;
 mod offline;
 mod permitted;
 mod receipts;
 pub(crate) mod records;
 mod replay;
 mod retained;
-pub(crate) mod router;
+#[doc(hidden)]
+pub mod router;
 mod session;
 mod wills;
 
@@ -46,12 +48,10 @@ pub use deliveries::{DeliveryLog, MessageCopy, Progress, SentDelivery, StoredDel
 pub use extension::MqttExtension;
 use groups::QueueOf;
 pub use groups::{Groups, group_queue, group_settings};
+pub use linked::{Adapter, ClientCounts, LeftWill};
 pub use receipts::Receipts;
 pub use replay::{Replay, ReplayStart};
 pub use retained::{Retain, Retained, RetainedMessage};
-pub use router::close::{Departure, Remains};
-pub use router::publish::{Attempt, SingleMessage, WillMessage};
-pub use router::{Adapter, ClientCounts, LeftWill};
 pub use session::{ClientState, FOREVER, FilterOptions, SessionLimits};
 pub use wills::{StoredWill, WillDue, WillId, Wills};
 

@@ -1,6 +1,6 @@
 //! Supports topic filters that are wider than the permissions of their user.
 
-use crate::persistent::router::ListTopicKeys;
+use crate::persistent::linked::ListTopicKeys;
 use crate::session::local::ShardSession;
 use std::collections::BTreeSet;
 use std::sync::Arc;

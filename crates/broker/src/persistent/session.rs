@@ -10,7 +10,7 @@ use crate::persistent::client_ids::report_foreign_id;
 use crate::persistent::deliveries::{
     DeliveryLog, MessageCopy, Progress, SentDelivery, StoredDelivery,
 };
-use crate::persistent::router::SetSessionExpiry;
+use crate::persistent::linked::SetSessionExpiry;
 use std::collections::{BTreeMap, HashMap};
 
 use courant_engine::collections::OrderBy as _;

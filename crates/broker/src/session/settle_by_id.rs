@@ -114,6 +114,11 @@ impl Call for SettleIn<'_> {
         if verdict.is_reject() {
             Stats::add(&shard.stats.rejected, done);
         }
+        // The previous leader may have removed a message for this call.
+        if session.may_be_repeated() && !matches!(verdict, Verdict::Extend(_)) {
+            let is_missing = |it: &&mut Result<(), Refusal>| **it == Err(Refusal::NoSuchMessage);
+            results.iter_mut().filter(is_missing).for_each(|it| *it = Ok(()));
+        }
         Ok(results)
     }
 }

@@ -84,7 +84,7 @@ impl Call for DeleteSubscriber<'_> {
         let exchange = if session.is_topic_pattern(topic) { ALL_TOPICS } else { topic };
         match session.allow_hearing(exchange, topic.as_bytes()) {
             // A shard has `amq.topic` only once it needs it.
-            Err(Refusal::NoSuchExchange) if !session.is_own(exchange) => {}
+            Err(Refusal::NoSuchExchange) if session.is_copy(exchange) => {}
             allowed => allowed?,
         }
         match session.make_change(Topology::DeleteQueue { name, if_empty, if_unused }).await {

@@ -24,6 +24,7 @@ pub fn record_kinds() -> Vec<&'static str> {
 }
 
 pub use crate::clock::Clocks;
+pub use crate::cluster::link::interruption::{Moment, interrupt_calls};
 pub use courant_engine::bugs::Bug;
 pub use fuzzing::{apply_records, restore_root};
 pub use gate::Gate;

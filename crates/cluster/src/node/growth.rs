@@ -37,11 +37,6 @@ pub(super) async fn follow(core: Arc<Core>) -> Result<(), ClusterError> {
     loop {
         match partition.next_layout().await {
             Ok(layout) => adopt(&core, layout).await?,
-            Err(Refusal::NotSupported) => {
-                // The leader runs a release that cannot add shards.
-                adopt(&core, None).await?;
-                sleep(10 * POLL).await;
-            }
             Err(_) => sleep(POLL).await,
         }
     }

@@ -167,7 +167,8 @@ pub(super) fn check_release(hello: &Hello) -> Result<(), String> {
     if hello.format < PEER_FORMAT_MIN {
         return Err(format!(
             "the node at {} runs release 0.3.0 or older, which cannot share a cluster with this \
-             release. Install 0.4.0 on all nodes first, or stop all nodes and upgrade them together",
+             release. Install 0.4.0 on all nodes first, or stop all nodes and upgrade them \
+             together. If that node has been removed from the cluster, stop it",
             hello.address
         ));
     }

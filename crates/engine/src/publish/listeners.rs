@@ -15,10 +15,7 @@ impl Engine {
     /// or topic, or for [`ALL_TOPICS`] the owner of the key. This checks no permission.
     pub fn listeners(&self, session: SessionId, to: Publish<'_>) -> ShardSet {
         let who = self.volatile.sessions.get(session.0);
-        who.map_or(ShardSet::NONE, |who| self.listeners_in(who.namespace, to))
-    }
-
-    fn listeners_in(&self, namespace: NamespaceId, to: Publish<'_>) -> ShardSet {
+        let Some(namespace) = who.map(|it| it.namespace) else { return ShardSet::NONE };
         let named = |name: &str| self.exchange_named(namespace, name);
         let of =
             |found: Option<&Exchange>| found.map_or(ShardSet::NONE, |it| self.listeners_of(it));

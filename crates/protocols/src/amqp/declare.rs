@@ -200,9 +200,7 @@ fn exchange_arguments(
 /// Binds a new exchange to the [`STAND_IN`] that an earlier release created for its name.
 async fn connect_stand_in(session: &mut Session, name: &str) -> Result<(), Problem> {
     let stand_in = format!("{STAND_IN}{name}");
-    // A stand-in on another shard stays unbound.
-    if session.owner(&stand_in) == session.owner(name)
-        && session.routed().has_exchange(&stand_in).await
+    if session.routed().has_exchange_beside(&stand_in, name).await
         && session.routed().inspect_exchange(&stand_in).await.is_ok()
     {
         let (from, to) = (Resource::Exchange(&stand_in), Resource::Exchange(name));

@@ -1,7 +1,8 @@
 //! Forwards the bytes of native, AMQP and MQTT connections to a leader.
 //!
 //! A node uses this if `cluster.keep_connections` is off, or until it knows that all members can
-//! store homes. `StreamListener::route` makes that choice. A leader change closes these connections.
+//! store homes. `StreamListener::route` makes that choice. A leader change closes these
+//! connections.
 
 use crate::net::acceptor::{Port, Serve};
 use crate::net::linger;

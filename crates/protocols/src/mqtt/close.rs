@@ -1,10 +1,11 @@
 //! Ends a connection: stores its unacked deliveries, or ends its session, and publishes its will.
 
-use courant::persistent::{Departure, Remains};
+use courant::persistent::router::{Closing, SessionEnd};
 use courant::{Refusal, Verdict};
 
 use super::deliveries::OWN;
 use super::handler::Handler;
+use super::will::Will;
 
 impl Handler {
     /// Ends the connection. The client ID stays locked until the stored session is up to date.
@@ -30,19 +31,19 @@ impl Handler {
             self.session.set_credit(Some(0), None);
             self.session.settle(&done, &mut Vec::new());
         }
-        let remains = if self.state.is_persistent() && self.expiry_s == 0 {
+        let end = if self.state.is_persistent() && self.expiry_s == 0 {
             let groups = self.subscriptions.keys().filter_map(|it| self.door.group_of(it));
-            Remains::Nothing(groups.collect())
+            SessionEnd::Delete(groups.collect())
         } else {
-            Remains::Session(unacked)
+            SessionEnd::Keep(unacked)
         };
+        let closing = Closing { is_lost: self.is_lost, end };
         let will = if is_shutdown { None } else { self.take_will() };
-        let leave_will = || will.into_iter().for_each(|leave| leave());
-        let departure = Departure { is_lost: self.is_lost, remains };
-        let (client, queue_of) =
-            ((&mut self.session, &mut self.state), |it: &str| self.door.group_of(it));
-        if let Err(refusal) =
-            self.door.state.close_client(client, departure, &queue_of, leave_will).await
+        let Self { door, session, state, .. } = self;
+        let queue_of = |filter: &str| door.group_of(filter);
+        let leave_will = || will.into_iter().for_each(|it| Will::leave(door, it));
+        let stored = door.state.close_client(session, state, closing, &queue_of, leave_will).await;
+        if let Err(refusal) = stored
             && !refusal.is_shutdown()
         {
             let (client_id, reason) = (&*self.client_id, refusal.explain(self.state.queue()));

@@ -329,8 +329,8 @@ impl State {
     }
 
     /// Returns the client's Receive Maximum.
-    pub(super) fn window(&self) -> usize {
-        self.window as usize
+    pub(super) fn window(&self) -> u32 {
+        self.window
     }
 
     fn is_prefetch_low(&self) -> bool {

@@ -4,13 +4,13 @@ use super::handler::Handler;
 use super::message::{PublishProperties, outgoing};
 use super::outlet::Agreed;
 use super::problem::Problem;
-use super::retained::Forms;
+use super::retained::PropertyForms;
 use super::topic::{self, QUEUE};
 use crate::net::protocol::{Stop, Wait};
 use crate::publish::{Batch, Outcome, Reports};
 use crate::status::Status;
 use courant::mode::PartialDelivery;
-use courant::persistent::{Attempt, SingleMessage};
+use courant::persistent::router::{Attempt, SingleMessage};
 use courant::{
     ConfirmLevel, Confirms, Destination, DestinationId, MessageId, Refusal, Retry, Session, Ticket,
 };
@@ -199,9 +199,12 @@ impl Handler {
             Ok(Attempt::Done { outcome, stored }) => (outcome, stored),
             Ok(Attempt::Pause) => return Ok(Err(Wait::Pause)),
             Ok(Attempt::AwaitRoom) => return Ok(Err(Wait::Room)),
-            Err(refusal @ Refusal::QueueFull) => {
+            Ok(Attempt::RetainedFull) => {
                 self.session.reporter().dropped("retained-limit", topic, 1);
-                return Err(Problem { text: RETAINED_FULL.to_owned(), ..refusal.into() });
+                return Err(Problem {
+                    text: RETAINED_FULL.to_owned(),
+                    ..Refusal::QueueFull.into()
+                });
             }
             Err(refusal) => return Err(Problem::about(refusal, topic)),
         };
@@ -227,7 +230,8 @@ impl Handler {
         to: DestinationId,
         publish: &Publish<'_>,
     ) -> Result<Attempt, Refusal> {
-        let (forms, mut headers) = (Forms::of(publish), Default::default());
+        let forms = PropertyForms::of(publish);
+        let mut headers = Default::default();
         let properties = forms.properties(&mut headers, self.session.now());
         let (message, retain) = properties.message(to, publish);
         // The session keeps no copy of a message for a queue.

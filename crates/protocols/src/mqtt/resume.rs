@@ -30,6 +30,7 @@ impl Handler {
             tracing::warn!(%client_id, filter, reason, "subscription suspended");
             self.subscriptions.insert(filter.as_str().into(), (Way::Suspended, wanted));
             self.deliveries.lock().has_suspended = true;
+            self.update_split();
             // A filter that was partly permitted has used the queue even at `QoS` 0.
             let qos = wanted.qos.max((refusal == Refusal::NotAllowed).into());
             if uses_queue(&filter, Wanted { qos, ..wanted }) {

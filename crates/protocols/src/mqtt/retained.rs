@@ -1,5 +1,4 @@
-//! Translates retained messages: stores those that are published, and sends them to new
-//! subscribers.
+//! Translates retained messages: those that clients publish, and those that new subscribers get.
 
 use courant::persistent::{MqttExtension, Retain};
 use courant::{
@@ -15,13 +14,13 @@ use super::topic::{QUEUE, Wanted};
 use courant::convert::properties::properties_of;
 
 /// The properties of a PUBLISH as it is delivered, and as it is retained.
-pub(super) struct Forms<T> {
+pub(super) struct PropertyForms<T> {
     delivered: T,
     /// `None` unless the message is retained. One for a queue never is.
     retained: Option<T>,
 }
 
-impl<'a> Forms<Option<PublishProperties<'a>>> {
+impl<'a> PropertyForms<Option<PublishProperties<'a>>> {
     pub(super) fn of(publish: &Publish<'a>) -> Self {
         let is_retained = publish.is_retained && !publish.topic.starts_with(QUEUE);
         let retained = is_retained.then(|| PublishProperties::retained(publish));
@@ -33,15 +32,15 @@ impl<'a> Forms<Option<PublishProperties<'a>>> {
         &'s self,
         [delivered, retained]: &'s mut [Vec<Header<'s>>; 2],
         now: Now,
-    ) -> Forms<Properties<'s>> {
-        Forms {
+    ) -> PropertyForms<Properties<'s>> {
+        PropertyForms {
             delivered: properties_of(self.delivered.as_ref(), delivered, now),
             retained: self.retained.as_ref().map(|it| properties_of(it.as_ref(), retained, now)),
         }
     }
 }
 
-impl<'a> Forms<Properties<'a>> {
+impl<'a> PropertyForms<Properties<'a>> {
     /// Returns the message, and the form in which it is retained.
     pub(super) fn message(
         &'a self,

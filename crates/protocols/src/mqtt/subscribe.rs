@@ -10,11 +10,12 @@ use super::sys;
 use super::topic::{BRIDGE_STATE, QUEUE, Wanted, matches, overlap, pattern};
 use courant::limits::{CREDIT_MAX, VISIBILITY_MS_MAX};
 use courant::persistent::Replay;
-use courant::{ALL_TOPICS, Properties, Refusal, SubscribeOptions, Subscribed, Tag};
+use courant::{ALL_TOPICS, CreditSplit, Properties, Refusal, SubscribeOptions, Subscribed, Tag};
 use courant_wire::mqtt::property::id;
 use courant_wire::mqtt::reply;
 use courant_wire::mqtt::request::SHARE;
 use courant_wire::mqtt::{Filter, PacketKind, Subscribe, Unsubscribe, Version, WireError, reason};
+use std::ops::Bound;
 use std::sync::Arc;
 
 /// The subscription to the queue of records. It receives nothing, but keeps the queue from
@@ -163,6 +164,15 @@ impl Handler {
         stored
     }
 
+    /// Returns the split of the Receive Maximum, with a part for a further queue if one is given.
+    /// A suspended subscription keeps its part.
+    fn window_split(&self, further: Option<&str>) -> CreditSplit {
+        let all = self.subscriptions.range::<str, _>((Bound::Included(QUEUE), Bound::Unbounded));
+        let queues = all.map_while(|(text, (way, _))| Some((text.strip_prefix(QUEUE)?, way)));
+        let suspended = queues.filter(|(_, way)| **way == Way::Suspended).map(|(queue, _)| queue);
+        self.session.credit_split(suspended.chain(further))
+    }
+
     /// Fails if the Receive Maximum is too small for a further subscription.
     fn check_window(&self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
         let queue = match text.strip_prefix(QUEUE) {
@@ -172,12 +182,12 @@ impl Handler {
             None => return Ok(()),
         };
         let window = self.deliveries.lock().window();
-        self.session.check_credit_split(queue, window)
+        self.window_split(Some(queue)).check(window)
     }
 
     /// Adjusts the prefetch after the subscriptions have changed.
-    fn update_split(&mut self) {
-        let split = self.session.credit_split();
+    pub(super) fn update_split(&mut self) {
+        let split = self.window_split(None);
         let before = std::mem::replace(&mut self.deliveries.lock().split, split);
         if before != split {
             self.settle();
@@ -318,7 +328,7 @@ impl Handler {
             return Ok(());
         }
         if !self.state.is_persistent() {
-            let policies = self.door.state.clean_queue_settings(&self.session);
+            let policies = self.door.state.temporary_queue_settings(&self.session);
             self.session.declare_queue_with(self.state.queue(), &policies).await?;
         }
         let to = Subscribed::Queue(self.state.queue());

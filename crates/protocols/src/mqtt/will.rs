@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use courant::mode::{PartialDelivery, PublishMode};
-use courant::persistent::{LeftWill, Reconnect, StoredWill, WillDue, WillId, WillMessage};
+use courant::persistent::router::WillMessage;
+use courant::persistent::{LeftWill, Reconnect, StoredWill, WillDue, WillId};
 use courant::tasks;
 use courant::{Client, EmbeddedSession, Principal, Refusal, Retry};
 use courant_wire::mqtt::packet::{self, Read};
@@ -16,7 +17,7 @@ use courant_wire::mqtt::{self, Publish, Version};
 
 use super::handler::{Handler, PACKET_BYTES_MAX};
 use super::problem::Problem;
-use super::retained::Forms;
+use super::retained::PropertyForms;
 use super::{MqttDoor, topic};
 
 /// The pause between attempts to publish a will, and their number. After that, the will remains
@@ -164,7 +165,8 @@ impl Will {
             ..PublishMode::default()
         };
         let to = session.destination(topic::destination(publish.topic, &mut Vec::new()));
-        let (forms, mut headers) = (Forms::of(&publish), Default::default());
+        let forms = PropertyForms::of(&publish);
+        let mut headers = Default::default();
         let properties = forms.properties(&mut headers, session.now());
         let (message, retain) = properties.message(to, &publish);
         let will = WillMessage {
@@ -175,11 +177,9 @@ impl Will {
             version: first.map_or(u64::MAX, |it| it.of_all),
             key,
         };
-        match door.state.publish_will(session, will, turn).await {
+        match door.state.publish_will(session, will, turn).await? {
             Ok(()) | Err(Refusal::NoSuchExchange | Refusal::NoSuchTopic) => Ok(()),
-            Err(refusal) if refusal.is_shutdown() || refusal.retry() == Retry::Later => {
-                Err(refusal)
-            }
+            Err(refusal) if refusal.retry() == Retry::Later => Err(refusal),
             Err(refusal) => {
                 session.drop_rejected(to, refusal);
                 Ok(())
@@ -284,17 +284,17 @@ impl Handler {
         self.door.state.set_will(&mut self.session, id, Some(&stored)).await
     }
 
-    /// Takes the will of this connection, and returns the function that publishes it. That keeps
-    /// the client ID locked for as long as it exists.
-    pub(super) fn take_will(&mut self) -> Option<impl FnOnce() + Send + use<>> {
+    /// Takes the will of this connection, together with the lock on its client ID.
+    pub(super) fn take_will(&mut self) -> Option<LeftWill> {
         let Will { id, mut stored } = self.will.take()?;
         stored.delay_s = stored.delay_s.min(self.expiry_s);
-        let (principal, is_outage) =
-            (Some(Arc::clone(&self.principal)), self.session.outbox().is_cut_off());
-        let left =
-            LeftWill { id: id?, stored, principal, id_guard: self.id_guard.take()?, is_outage };
-        let door = Arc::clone(&self.door);
-        Some(move || Will::leave(&door, left))
+        Some(LeftWill {
+            id: id?,
+            stored,
+            principal: Some(Arc::clone(&self.principal)),
+            id_guard: self.id_guard.take()?,
+            is_outage: self.session.outbox().is_cut_off(),
+        })
     }
 }
 

@@ -4,8 +4,8 @@
 //! in batches. The handler therefore stops before a publish whose destination is missing, and
 //! creates that in an empty command.
 //!
-//! If the check itself has to wait, the handler stops once per read for each destination, and checks
-//! it in the empty command.
+//! If the check itself has to wait, the handler stops once per read for each destination, and
+//! checks it in the empty command.
 
 use crate::native::untaken::Untaken;
 use crate::net::protocol::Stop;
@@ -94,7 +94,8 @@ impl FirstUse {
     pub(crate) async fn create_missing(&mut self, session: &mut Session) {
         let State::Missing(missing) = std::mem::take(&mut self.state) else { return };
         let provided = self.provide(session, (missing.0, &missing.1), Operation::Publish).await;
-        if provided.is_ok() {
+        // Remember the result only if the session cannot check the destination without waiting.
+        if provided.is_ok() && self.may_be_missing(session, missing.0, &missing.1) {
             if self.checked.len() >= CHECKED_MAX {
                 self.checked.clear();
             }

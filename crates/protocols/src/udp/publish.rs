@@ -94,7 +94,7 @@ impl Publisher {
             return Err(denied(sentence.to_owned()));
         }
         if let Some(mut open) = self.open.take() {
-            // A leader change on another shard closes the session, also while it is idle.
+            // The session can be closed while it is idle, for example by a leader change.
             if !open.session.session().outbox().is_closed() {
                 return Ok(open);
             }

@@ -176,6 +176,13 @@ impl MqttClient {
         self.socket = None;
     }
 
+    /// Like [`Self::disconnect`], and sets the session expiry. This needs MQTT 5.
+    pub(crate) fn disconnect_with_expiry(&mut self, seconds: u8) {
+        trace::line(&self.id, format_args!("> DISCONNECT with an expiry of {seconds} s"));
+        self.send(0xe0, &[0, 5, 0x11, 0, 0, 0, seconds]);
+        self.socket = None;
+    }
+
     /// Closes the connection without a word.
     pub(crate) fn abandon(&mut self) -> Lost {
         trace::line(&self.id, "drops its connection");

@@ -33,6 +33,7 @@ pub(crate) enum Program {
 /// What all programs of a run share.
 pub(crate) struct Stage {
     pub(crate) world: &'static World,
+    seed: u64,
     /// The number of programs that still have steps to run.
     busy: Cell<usize>,
     is_healed: watch::Sender<bool>,
@@ -113,6 +114,7 @@ pub(crate) async fn run(plan: Plan) {
     let idle = world.idle_tasks().await;
     let stage = Rc::new(Stage {
         world,
+        seed: plan.seed,
         busy: plan.programs.len().into(),
         is_healed: watch::Sender::new(false),
     });

@@ -23,7 +23,7 @@ use courant::{Broker, Options};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::host::{Jitter, below, sleep_ms};
+use crate::host::{Jitter, Process, below, sleep_ms};
 use crate::rules::{PATIENCE_MS, Rule};
 use crate::trace;
 use incidents::Incidents;
@@ -171,6 +171,12 @@ impl World {
 
     pub(crate) fn server_name(&self, wanted: usize) -> &str {
         &self.servers[self.server_of(wanted)].name
+    }
+
+    /// Returns the process and the home of a node that runs.
+    pub(crate) fn home(&self, server: usize) -> Option<(&'static Process, Broker)> {
+        let node = self.nodes().find(|it| it.index == server)?;
+        Some((node.process, node.home().broker().clone()))
     }
 
     /// Opens a client's connection. Returns `None` if nothing listens.

@@ -3,6 +3,7 @@
 use crate::delivery::link::Hello;
 use crate::delivery::link::signature::Signature;
 use crate::delivery::link::stream::Open;
+use crate::session::call::Repeat;
 use crate::session::local::resumable::Description;
 use crate::stats::losses::SentTotal;
 use courant_engine::{Cause, Denial, QueueUse, Refusal, RoutingChange};
@@ -17,6 +18,26 @@ const RECORD: &str = "COURANT_RECORD=1 cargo test -p courant --lib link::fixture
 #[test]
 fn every_call_matches_its_fixture() {
     check("calls", &super::registry::signatures());
+}
+
+/// The simulator runs these scenarios, and changes the leader in each call that they name.
+#[test]
+fn every_call_that_changes_state_has_a_scenario() {
+    let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sim/tests/cases");
+    let mut named = BTreeSet::new();
+    for file in fs::read_dir(cases).unwrap().map(|it| it.unwrap().path()) {
+        for line in fs::read_to_string(file).unwrap().lines() {
+            let rest = line.strip_prefix("interrupt ").or(line.strip_prefix("# unreached "));
+            named.extend(rest.map(str::to_owned));
+        }
+    }
+    let rules = super::registry::rules().into_iter().filter(|it| it.1 != Repeat::ReadOnly);
+    let wanted: BTreeSet<_> = rules.map(|(name, rule)| format!("{name} {rule:?}")).collect();
+    let missing: Vec<_> = wanted.difference(&named).collect();
+    assert!(missing.is_empty(), "add `interrupt` lines for {missing:?}. See tests/links/README.md");
+    // The samples of an admin request are not valid, so they do not show all of its rules.
+    let unknown = named.difference(&wanted).filter(|it| !it.starts_with("execute_at "));
+    assert_eq!(unknown.collect::<Vec<_>>(), Vec::<&String>::new(), "these rules have changed");
 }
 
 #[test]

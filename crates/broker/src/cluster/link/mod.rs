@@ -6,6 +6,8 @@
 #[cfg(test)]
 mod fixtures;
 mod homes;
+#[cfg(feature = "testing")]
+pub(crate) mod interruption;
 mod outlet;
 mod registry;
 mod requests;

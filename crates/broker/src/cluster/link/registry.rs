@@ -12,16 +12,25 @@ use courant_engine::Refusal;
 use serde::Deserialize;
 
 /// The encoded reply to a call, or `None` if this node cannot decode its arguments.
-type Served<'a> = Boxed<'a, Option<Vec<u8>>>;
+pub(super) type Served<'a> = Boxed<'a, Option<Vec<u8>>>;
+
+/// Starts a call. Returns `None` if its name is from a later release.
+pub(super) fn serve<'a>(
+    end: &'a mut LinkEnd,
+    name: &'a str,
+    bytes: &'a [u8],
+) -> Option<Served<'a>> {
+    #[cfg(feature = "testing")]
+    let shard = end.session.here();
+    let served = start(end, name, bytes)?;
+    #[cfg(feature = "testing")]
+    let served = super::interruption::allow(name, shard, served);
+    Some(served)
+}
 
 macro_rules! registry {
     ($($call:ty,)*) => {
-        /// Starts a call. Returns `None` if its name is from a later release.
-        pub(super) fn serve<'a>(
-            end: &'a mut LinkEnd,
-            name: &str,
-            bytes: &'a [u8],
-        ) -> Option<Served<'a>> {
+        fn start<'a>(end: &'a mut LinkEnd, name: &str, bytes: &'a [u8]) -> Option<Served<'a>> {
             $(if name == <$call>::NAME {
                 return Some(run::<_, $call>(end, bytes));
             })*
@@ -31,6 +40,12 @@ macro_rules! registry {
         #[cfg(test)]
         pub(super) fn signatures() -> Vec<Signature> {
             vec![$(signature::<_, $call>()),*]
+        }
+
+        /// Returns the name of each call with each rule that it can have.
+        #[cfg(test)]
+        pub(super) fn rules() -> Vec<(&'static str, Repeat)> {
+            [$(rules_of::<_, $call>()),*].concat()
         }
     };
 }
@@ -128,9 +143,9 @@ registry! {
     crate::persistent::link_end::SetWill,
     crate::persistent::link_end::StartReplay,
     crate::persistent::link_end::TakeSysTurn,
-    crate::persistent::router::DeleteMqttState,
-    crate::persistent::router::ListTopicKeys<'_>,
-    crate::persistent::router::SetSessionExpiry<'_>,
+    crate::persistent::linked::DeleteMqttState,
+    crate::persistent::linked::ListTopicKeys<'_>,
+    crate::persistent::linked::SetSessionExpiry<'_>,
     crate::persistent::records::RemoveRecord<'_>,
     crate::persistent::records::StoreRecords<'_>,
     crate::schedule::across::ProbeDestination,
@@ -220,4 +235,10 @@ fn signature<On: Target, C: Call<On> + Deserialize<'static>>() -> Signature {
         assert!(suits, "the reply of {} cannot express {:?}", C::NAME, call.repeat());
     }
     Signature::call::<C, C::Reply>(C::NAME)
+}
+
+#[cfg(test)]
+fn rules_of<On: Target, C: Call<On> + Deserialize<'static>>() -> Vec<(&'static str, Repeat)> {
+    let samples = crate::delivery::link::sample::samples::<C>().unwrap();
+    samples.iter().map(|call| (C::NAME, call.repeat())).collect()
 }

@@ -8,20 +8,20 @@ use courant_engine::Refusal;
 /// How a connection has ended.
 #[doc(hidden)]
 #[derive(Debug)]
-pub struct Departure {
+pub struct Closing {
     /// Whether it was lost without a clean shutdown.
     pub is_lost: bool,
-    pub remains: Remains,
+    pub end: SessionEnd,
 }
 
 /// What becomes of a connection's stored session.
 #[doc(hidden)]
 #[derive(Debug)]
-pub enum Remains {
+pub enum SessionEnd {
     /// It stays, with these unacked deliveries. A connection without one stores nothing.
-    Session(Vec<SentDelivery>),
+    Keep(Vec<SentDelivery>),
     /// It is deleted, and leaves the groups with these queues.
-    Nothing(Vec<String>),
+    Delete(Vec<String>),
 }
 
 #[doc(hidden)]
@@ -30,20 +30,20 @@ impl Persistent {
     /// client ID meanwhile. `leave_will` is called unless a leader publishes the will.
     pub async fn close_client(
         &self,
-        (session, client): (&mut Session, &mut ClientState),
-        Departure { is_lost, remains }: Departure,
+        session: &mut Session,
+        client: &mut ClientState,
+        Closing { is_lost, end }: Closing,
         queue_of: QueueOf<'_>,
         leave_will: impl FnOnce() + Send,
     ) -> Result<(), Refusal> {
         let close = if is_lost { Session::close_lost } else { Session::close };
-        let is_current =
-            matches!(&remains, Remains::Session(it) if !client.differs_from_unacked(it));
+        let is_current = matches!(&end, SessionEnd::Keep(it) if !client.differs_from_unacked(it));
         let mut stored = Ok(());
         // The leader frees the client ID as soon as the session has ended, so a home stores first.
         if session.is_at_home() {
             if !is_current {
                 session.set_credit(Some(0), None);
-                stored = self.store(session, client, remains, queue_of).await;
+                stored = self.store(session, client, end, queue_of).await;
             }
             close(session);
             session.close_and_wait().await;
@@ -52,7 +52,7 @@ impl Persistent {
         close(session);
         if !is_current {
             stored = match self.writer_for(client) {
-                Ok(mut writer) => self.store(writer.session(), client, remains, queue_of).await,
+                Ok(mut writer) => self.store(writer.session(), client, end, queue_of).await,
                 Err(refusal) => Err(refusal),
             };
         }
@@ -64,12 +64,12 @@ impl Persistent {
         &self,
         session: &mut Session,
         client: &mut ClientState,
-        remains: Remains,
+        end: SessionEnd,
         queue_of: QueueOf<'_>,
     ) -> Result<(), Refusal> {
-        let groups = match remains {
-            Remains::Session(unacked) => return client.save_unacked(session, unacked).await,
-            Remains::Nothing(groups) => groups,
+        let groups = match end {
+            SessionEnd::Keep(unacked) => return client.save_unacked(session, unacked).await,
+            SessionEnd::Delete(groups) => groups,
         };
         client.delete(session).await?;
         for group in &groups {

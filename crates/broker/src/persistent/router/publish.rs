@@ -39,6 +39,8 @@ pub struct SingleMessage<'a> {
 pub enum Attempt {
     /// The reply has to wait for the outcome's commit, or for that of `stored` if it is set.
     Done { outcome: Outcome, stored: Option<Ticket> },
+    /// Nothing was published, because the retained messages have reached their limit.
+    RetainedFull,
     /// Offer the same message again after a pause.
     Pause,
     /// Offer the same message again after [`Session::room`].
@@ -63,8 +65,7 @@ pub struct WillMessage<'a> {
 
 #[doc(hidden)]
 impl Persistent {
-    /// Publishes a message, and retains it if it is accepted. The error [`Refusal::QueueFull`]
-    /// stands for the limit on retained messages.
+    /// Publishes a message, and retains it if it is accepted.
     pub async fn publish_single(
         &self,
         session: &mut Session,
@@ -72,7 +73,7 @@ impl Persistent {
         single: SingleMessage<'_>,
     ) -> Result<Attempt, Refusal> {
         let is_stored = single.retain.is_some() || single.copy_id.is_some();
-        if !is_stored || session.can_batch_copies() {
+        if !is_stored || session.shards().len() == 1 {
             return self.offer(session, client, single).await;
         }
         Box::pin(self.publish_state_last(session, client, single)).await
@@ -129,6 +130,7 @@ impl Persistent {
         };
         match self.retain(session, message, retain).await {
             Err(Refusal::DiskFull) => return Ok(Attempt::Pause),
+            Err(Refusal::QueueFull) => return Ok(Attempt::RetainedFull),
             offered => _ = offered?,
         }
         let Some(outcome) = final_outcome(session) else {
@@ -170,7 +172,23 @@ impl Persistent {
 
     /// Publishes a will on the broker that stores it, in a session of its own. `turn` is dropped
     /// as soon as the will has to wait, or has reached the queues that have room.
+    ///
+    /// The inner error is the message's rejection. After the outer one, its fate is unknown.
     pub async fn publish_will(
+        &self,
+        session: &mut Session,
+        will: WillMessage<'_>,
+        turn: impl Send,
+    ) -> Result<Result<(), Refusal>, Refusal> {
+        let outcome = self.offer_will(session, will, turn).await;
+        if outcome.is_ok() && session.is_sharded() {
+            // The removal of the stored will must not be committed before the message is.
+            session.published().await?;
+        }
+        Ok(outcome)
+    }
+
+    async fn offer_will(
         &self,
         session: &mut Session,
         will: WillMessage<'_>,
@@ -198,10 +216,6 @@ impl Persistent {
                 Err(refusal) => session.drop_rejected(to, refusal),
                 Ok(_) => {}
             }
-        }
-        if session.is_sharded() {
-            // The removal of the stored will must not be committed before the message is.
-            session.published().await?;
         }
         Ok(())
     }

@@ -27,7 +27,7 @@ impl Persistent {
     }
 
     /// Sends the retained messages. `format` encodes those that do not go through the queue, and
-    /// finds their topic in the [`MqttExtension`](crate::persistent::MqttExtension). `tag` must be unused.
+    /// finds their topic in the `MqttExtension`. `tag` must be unused.
     pub async fn replay(
         &self,
         session: &mut Session,

@@ -147,11 +147,7 @@ impl Router {
                 Commit { messages: Bytes::new(&messages), queue, verdicts, ignores_orphans },
             )
         };
-        let (outcomes, done) = reply.await.map_err(|refusal| match refusal {
-            // The leader runs the previous release.
-            Refusal::NotSupported if is_dry_run => rejected((0, Refusal::CrossShard)),
-            _ => rejected((0, refusal)),
-        })?;
+        let (outcomes, done) = reply.await.map_err(|refusal| rejected((0, refusal)))?;
         self.link(shard).filter(|_| done.is_ok() && !is_dry_run).inspect(|it| it.forget(&ended));
         let mut fields = Fields(&outcomes);
         self.local.buffers.partial.clear();

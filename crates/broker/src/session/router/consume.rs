@@ -144,9 +144,14 @@ impl Router {
             };
             match prepared {
                 Err(refusal) if self.retries_after(refusal, &mut retries).await => {}
-                done => return done,
+                done => break done?,
             }
         }
+        if self.has_links() && !matches!(to, Subscribed::Live(..) | Subscribed::Copies(..)) {
+            let shard = self.owner(to.name());
+            self.role.links_mut().map(|links| links.queue_shards.insert(tag, shard));
+        }
+        Ok(())
     }
 
     pub(crate) fn begin_deliveries(&mut self) {
@@ -162,12 +167,14 @@ impl Router {
     }
 
     pub(crate) fn unsubscribe(&mut self, tag: Tag) -> Result<(), Refusal> {
+        self.role.links_mut().map(|links| links.queue_shards.remove(&tag));
         let Some(it) = self.subscription(tag) else { return self.local.unsubscribe(tag) };
         self.change_linked(it.shard, tag, Change::Unsubscribe);
         Ok(())
     }
 
     pub(crate) fn forget(&mut self, tag: Tag) {
+        self.role.links_mut().map(|links| links.queue_shards.remove(&tag));
         match self.subscription(tag) {
             Some(it) => self.change_linked(it.shard, tag, Change::Forget),
             None => self.local.forget(tag),

@@ -3,7 +3,6 @@
 
 use super::Router;
 use crate::session::Session;
-use crate::session::local::subscribe::Held;
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
 
@@ -20,31 +19,29 @@ impl CreditSplit {
     pub fn prefetch_for(self, total: u32) -> u32 {
         if self.shards > 1 { (total / self.shards).max(total.min(1)) } else { total }
     }
+
+    /// Fails if `total` is too small to give each shard a part.
+    pub fn check(self, total: u32) -> Result<(), Refusal> {
+        if self.shards <= total { Ok(()) } else { Err(Refusal::CrossShard) }
+    }
 }
 
 impl Router {
-    /// Returns the shards from whose queues the session consumes.
+    /// Returns the shards from whose queues the session consumes, if it has links.
     pub(crate) fn delivering_shards(&self) -> ShardSet {
-        let linked = self.role.links().into_iter().flat_map(|it| it.subscriptions.values());
-        let others = linked.filter(|it| !it.is_live).map(|it| it.shard);
-        let has_own = self.local.held.values().any(|it| matches!(it, Held::Queue(..)));
-        others.chain(has_own.then(|| self.local.here())).collect()
+        self.role.links().into_iter().flat_map(|it| it.queue_shards.values().copied()).collect()
     }
 }
 
 #[doc(hidden)]
 impl Session {
-    /// Returns the split for the current subscriptions.
-    pub fn credit_split(&self) -> CreditSplit {
-        let count = if self.router.has_links() { self.router.delivering_shards().len() } else { 0 };
-        CreditSplit { shards: u32::try_from(count).unwrap_or(u32::MAX) }
-    }
-
-    /// Fails if `total` would be too small to split after a subscription to this queue.
-    pub fn check_credit_split(&self, queue: &str, total: usize) -> Result<(), Refusal> {
+    /// Returns the split for the current subscriptions, and for those to come from these queues.
+    pub fn credit_split<'a>(&self, further: impl Iterator<Item = &'a str>) -> CreditSplit {
         let router = &self.router;
-        let fits = !router.has_links()
-            || router.delivering_shards().with(router.owner(queue)).len() <= total;
-        if fits { Ok(()) } else { Err(Refusal::CrossShard) }
+        if self.shards().len() == 1 {
+            return CreditSplit::default();
+        }
+        let shards = further.fold(router.delivering_shards(), |all, it| all.with(router.owner(it)));
+        CreditSplit { shards: u32::try_from(shards.len()).unwrap_or(u32::MAX) }
     }
 }

@@ -32,6 +32,8 @@ pub(crate) struct Links {
     pub(crate) begun: ShardSet,
     /// The subscriptions on other shards.
     pub(crate) subscriptions: HashMap<Tag, Subscription>,
+    /// The shard of each subscription to a queue, including this shard.
+    pub(crate) queue_shards: HashMap<Tag, u16>,
     pub(crate) spread: Spread,
     /// The number of shards for which the destinations have their [`Owners`].
     pub(crate) shard_count: u16,

@@ -111,6 +111,7 @@ impl Router {
             publishes_locally: false,
             forwarded: None,
             subscriptions: HashMap::new(),
+            queue_shards: HashMap::new(),
         });
         self.role = if is_at_home { Role::AtHome(links) } else { Role::OnShard(links) };
         self.local.publishes_parts = true;

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// Returns one destination for each name that can have its own owner.
-pub(crate) fn parts(known: &CachedRoute) -> SmallVec<[Publish<'_>; 1]> {
+fn parts(known: &CachedRoute) -> SmallVec<[Publish<'_>; 1]> {
     let (first, more) = (known.publish(), known.more_keys.iter());
     let mut parts = SmallVec::from_buf([first]);
     match first {

@@ -1,5 +1,5 @@
-//! The calls that only nodes of release 0.4.0 send. They are from the routing without a table,
-//! which such a node uses until it has fetched one.
+//! The calls that only nodes of release 0.4.0 send. They serve that release's routing without a
+//! table, but it also checks each policy's alternate while it has one.
 
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;

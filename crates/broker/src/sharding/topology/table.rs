@@ -133,6 +133,7 @@ async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
     let mut requested = weak.upgrade()?.routing.requested.subscribe();
     let (mut unbound, mut swept) = (BTreeSet::new(), Instant::now());
     let mut led = [swept; SHARDS_MAX as usize];
+    let mut has_warned = false;
     loop {
         let (shard, wanted) = (alive(&weak)?, *requested.borrow_and_update());
         let lease = *shard.routing.lease.borrow();
@@ -169,6 +170,12 @@ async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
         // After an unconfirmed report, the copy has only now become current, so compare again.
         let has_more = is_unconfirmed && !Bug::UnconfirmedReport.is_on()
             || changes.is_some_and(|it| it.len() >= REPORT_MAX);
+        if stored == Err(Refusal::NotSupported) && !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!(
+                "exchanges cannot route, because the leader of shard 0 runs 0.4.0 and waits for a \
+                 member; start or remove the offline members"
+            );
+        }
         if stored.is_err() {
             alive(&weak)?.routing.is_unconfirmed.fetch_or(is_unconfirmed || may_send, Relaxed);
             sleep(RETRY).await;

@@ -4,23 +4,37 @@
 //! | --- | --- |
 //! | `shards 2` | The number of shards. The default is 1, and 0 is a standalone broker |
 //! | `a connects text 1` | The client `a` connects to a node, with `text` or `amqp` |
-//! | `a > COMMAND` | It sends a command, which must succeed. `$x` is the handle of message `x` |
+//! | `a uses mqtt 1` | The client `a` is a device of a node, with the commands of `device.rs` |
+//! | `a uses embedded 1` | The client `a` runs inside a node, with the commands of `embedded.rs` |
+//! | `a > COMMAND` | It sends a command, which must succeed |
 //! | `a > COMMAND < WORDS` | The reply must contain these words, and none that starts with `!` |
 //! | `a repeats COMMAND < WORDS` | It repeats the command until the reply matches |
 //! | `a < WORDS` | The next delivery or notice must match. `nothing` means that none arrives |
 //! | `fault Crash 1 500` | A fault starts at a node and lasts this many milliseconds |
 //! | `fault Transfer 0 1 within 40` | The same, at a time in the next 40 ms that the seed selects |
 //! | `fault leader` | Shard 0 soon loses its leader, in a way that the seed selects |
+//! | `interrupt purge_at RunAgain` | The leader changes in the next such call, with this rule |
 //! | `heal` | Waits until all faults are over |
+//!
+//! In a command, `$x` is the handle of the message with the body `x`, and `@x` is its ID.
+//!
+//! An even seed interrupts calls before they run, and an odd one after their commit. If the results
+//! differ, write them as `< BEFORE | AFTER`.
+
+mod device;
+mod embedded;
+mod interruption;
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use courant::testing::Moment;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
 use super::Stage;
-use crate::client::{Client, Delivery, Endpoint, Protocol, check_patience};
+use crate::client::mqtt::MqttClient;
+use crate::client::{Client, Command, Delivery, Endpoint, Lost, Protocol, check_patience};
 use crate::host::{below, now_ms, sleep_ms};
 use crate::rules::Rule;
 use crate::trace;
@@ -37,10 +51,13 @@ pub(crate) struct Script(Vec<Step>);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 enum Step {
     Connect(String, Endpoint),
+    AddDevice(String, usize),
+    AddEmbedded(String, usize),
     Request { by: String, command: String, expected: String, repeats: bool },
     Receive { by: String, expected: String },
     Fault { kind: FaultKind, server: usize, lasts_ms: u64, within_ms: u64 },
     ChangeLeader,
+    Interrupt(String),
     Heal,
 }
 
@@ -65,8 +82,13 @@ impl Script {
 impl Step {
     fn parse(words: &[&str], earlier: &[Self]) -> Result<Self> {
         let client = |name: &str| {
-            let is_known =
-                earlier.iter().any(|it| matches!(it, Self::Connect(by, _) if by == name));
+            let is_it = |it: &Self| match it {
+                Self::Connect(by, _) | Self::AddDevice(by, _) | Self::AddEmbedded(by, _) => {
+                    by == name
+                }
+                _ => false,
+            };
+            let is_known = earlier.iter().any(is_it);
             is_known.then(|| name.to_owned()).with_context(|| format!("{name} has not connected"))
         };
         let node = |word: &str| {
@@ -76,6 +98,9 @@ impl Step {
         Ok(match *words {
             ["heal"] => Self::Heal,
             ["fault", "leader"] => Self::ChangeLeader,
+            ["interrupt", name, _] => Self::Interrupt(name.to_owned()),
+            [by, "uses", "embedded", server] => Self::AddEmbedded(by.to_owned(), node(server)?),
+            [by, "uses", "mqtt", server] => Self::AddDevice(by.to_owned(), node(server)?),
             ["fault", kind, server, lasts_ms, ref rest @ ..] => Self::Fault {
                 kind: serde_json::from_value(kind.into())?,
                 server: node(server)?,
@@ -98,7 +123,8 @@ impl Step {
             }
             [by, "<", _, ..] => Self::Receive { by: client(by)?, expected: words[2..].join(" ") },
             _ => bail!(
-                "a line must have connects, >, repeats or <, or start with shards, fault or heal"
+                "a line must have connects, uses, >, repeats or <, or start with shards, fault, \
+                 interrupt or heal"
             ),
         })
     }
@@ -109,6 +135,12 @@ fn matches(seen: &str, expected: &str) -> bool {
     expected.split(' ').all(|word| word.strip_prefix('!').map_or_else(|| has(word), |it| !has(it)))
 }
 
+/// Returns the side of `BEFORE | AFTER` that applies.
+fn choose(expected: &str, moment: Moment) -> &str {
+    let (before, after) = expected.split_once(" | ").unwrap_or((expected, expected));
+    if moment == Moment::BeforeRun { before } else { after }
+}
+
 fn differ(by: &str, seen: &str, expected: &str) -> ! {
     trace::fail(Rule::Equality, &format!("{by} has received `{seen}` instead of `{expected}`"))
 }
@@ -116,6 +148,11 @@ fn differ(by: &str, seen: &str, expected: &str) -> ! {
 struct Conversation {
     world: &'static World,
     clients: BTreeMap<String, Client>,
+    devices: BTreeMap<String, MqttClient>,
+    /// The node of each embedded client.
+    embedded: BTreeMap<String, usize>,
+    /// The ID of the last publish of each body.
+    ids: BTreeMap<String, String>,
     /// The handle of the last delivery of each body, by client.
     handles: BTreeMap<(String, String), String>,
     faults: Vec<JoinHandle<()>>,
@@ -130,15 +167,45 @@ impl Conversation {
         self.handles.insert((by.to_owned(), delivery.body.clone()), delivery.handle.clone());
     }
 
+    async fn send(&mut self, by: &str, command: &str) -> Result<String, Lost> {
+        if let Some(device) = self.devices.get_mut(by) {
+            return device::request(device, command).await.map(str::to_owned);
+        }
+        if let Some(server) = self.embedded.get(by) {
+            return Ok(embedded::request(self.world, *server, command).await);
+        }
+        let reply = self.client(by).request(command).await?;
+        reply.messages.iter().for_each(|it| self.keep_handle(by, it));
+        if let Some(id) = reply.field("msg_id").filter(|_| Command(command).verb() == "PUB") {
+            self.ids.insert(Command(command).body().to_owned(), id.to_owned());
+        }
+        Ok(reply.to_string())
+    }
+
+    /// Returns the next delivery or notice if it has arrived.
+    fn try_receive(&mut self, by: &str) -> Option<String> {
+        if let Some(device) = self.devices.get_mut(by) {
+            return device::try_receive(device).map(|body| format!("MSG {body}"));
+        }
+        let Some(delivery) = self.client(by).try_receive() else {
+            return self.client(by).notices.pop_front();
+        };
+        self.keep_handle(by, &delivery);
+        let flag = if delivery.is_flagged { " redelivered" } else { "" };
+        Some(format!("MSG {}{flag}", delivery.body))
+    }
+
     async fn request(&mut self, by: &str, command: &str, expected: &str, repeats: bool) {
         let (start_ms, mut command) = (now_ms(), command.to_owned());
         for ((_, body), handle) in self.handles.iter().rev().filter(|it| it.0.0 == by) {
             command = command.replace(&format!("${body}"), handle);
         }
+        for (body, id) in self.ids.iter().rev() {
+            command = command.replace(&format!("@{body}"), id);
+        }
         loop {
-            let reply = self.client(by).request(&command).await;
-            reply.iter().flat_map(|it| &it.messages).for_each(|it| self.keep_handle(by, it));
-            let seen = reply.as_ref().map_or("lost".to_owned(), ToString::to_string);
+            let reply = self.send(by, &command).await;
+            let seen = reply.clone().unwrap_or("lost".to_owned());
             if matches(&seen, expected) {
                 return;
             }
@@ -153,14 +220,8 @@ impl Conversation {
     async fn receive(&mut self, by: &str, expected: &str) {
         let start_ms = now_ms();
         let seen = loop {
-            let client = self.client(by);
-            if let Some(delivery) = client.try_receive() {
-                self.keep_handle(by, &delivery);
-                let flag = if delivery.is_flagged { " redelivered" } else { "" };
-                break format!("MSG {}{flag}", delivery.body);
-            }
-            if let Some(notice) = client.notices.pop_front() {
-                break notice;
+            if let Some(seen) = self.try_receive(by) {
+                break seen;
             }
             if expected == "nothing" && now_ms() > start_ms + SILENCE_MS {
                 return;
@@ -184,8 +245,10 @@ impl Conversation {
 }
 
 pub(super) async fn run(stage: &Stage, script: &Script) {
-    let (clients, handles, faults) = Default::default();
-    let mut talk = Conversation { world: stage.world, clients, handles, faults };
+    let (clients, devices, embedded, ids, handles, faults) = Default::default();
+    let mut talk =
+        Conversation { world: stage.world, clients, devices, embedded, ids, handles, faults };
+    let moment = if stage.seed.is_multiple_of(2) { Moment::BeforeRun } else { Moment::AfterRun };
     for step in &script.0 {
         match step {
             Step::Connect(name, endpoint) => {
@@ -193,17 +256,27 @@ pub(super) async fn run(stage: &Stage, script: &Script) {
                 talk.clients.insert(name.clone(), client);
             }
             Step::Request { by, command, expected, repeats } => {
-                talk.request(by, command, expected, *repeats).await;
+                talk.request(by, command, choose(expected, moment), *repeats).await;
             }
-            Step::Receive { by, expected } => talk.receive(by, expected).await,
+            Step::Receive { by, expected } => talk.receive(by, choose(expected, moment)).await,
             &Step::Fault { kind, server, lasts_ms, within_ms } => {
                 let (server, after_ms) = (Some(server), below(within_ms + 1));
-                talk.strike(Fault { server, after_ms, ..Fault::now(kind, lasts_ms) });
+                talk.strike(Fault { after_ms, server, ..Fault::now(kind, lasts_ms) });
                 sleep_ms(1).await;
             }
             Step::ChangeLeader => {
                 let kind = FaultKind::LEADER_CHANGES[usize::try_from(below(4)).unwrap_or(0)];
                 talk.strike(Fault { after_chunks: below(8), ..Fault::now(kind, 1 + below(200)) });
+            }
+            Step::AddDevice(name, server) => {
+                let device = MqttClient::new(talk.world, name, *server, true, true);
+                talk.devices.insert(name.clone(), device);
+            }
+            Step::AddEmbedded(name, server) => _ = talk.embedded.insert(name.clone(), *server),
+            Step::Interrupt(name) => {
+                talk.heal().await;
+                let change = interruption::start(talk.world, name.clone(), moment);
+                talk.faults.push(tokio::spawn(change));
             }
             Step::Heal => talk.heal().await,
         }

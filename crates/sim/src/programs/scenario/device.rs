@@ -1,0 +1,52 @@
+//! The MQTT client of a scenario. It has a persistent session, and knows these commands:
+//!
+//! | Command | Meaning |
+//! | --- | --- |
+//! | `CONNECT [TOPIC BODY]` | Connects, with a will if that is given |
+//! | `SUBSCRIBE FILTER QOS` | Subscribes |
+//! | `PUBLISH TOPIC QOS BODY`, `RETAIN TOPIC QOS BODY` | Publishes at `QoS` 1 or 2, to the end |
+//! | `DISCONNECT [SECONDS]` | Disconnects, with a new session expiry if that is given |
+//! | `VANISH` | Closes the connection without a word |
+
+use futures_util::FutureExt as _;
+
+use crate::client::Lost;
+use crate::client::mqtt::{Message, MqttClient};
+
+fn message(topic: &str, qos: &str, body: &str, is_retained: bool) -> Message {
+    let (topic, body, qos) = (topic.to_owned(), body.to_owned(), qos.parse().unwrap_or(1));
+    Message { topic, body, qos, is_retained, is_duplicate: false }
+}
+
+/// Runs a command, and returns `OK` or `ERR`.
+pub(super) async fn request(client: &mut MqttClient, command: &str) -> Result<&'static str, Lost> {
+    match command.split(' ').collect::<Vec<_>>()[..] {
+        ["CONNECT"] => client.try_connect(None).await.map_err(|_| Lost)?,
+        ["CONNECT", topic, body] => {
+            let will = message(topic, "1", body, false);
+            client.try_connect(Some(&will)).await.map_err(|_| Lost)?;
+        }
+        ["SUBSCRIBE", filter, qos] => client.subscribe(filter, qos.parse().unwrap_or(1)).await?,
+        [verb @ ("PUBLISH" | "RETAIN"), topic, qos, body] => {
+            let (message, id) =
+                (message(topic, qos, body, verb == "RETAIN"), client.next_packet_id());
+            if !client.publish(&message, id).await? {
+                return Ok("ERR");
+            }
+            if message.qos == 2 {
+                client.release(id).await?;
+            }
+        }
+        ["DISCONNECT"] => client.disconnect(),
+        ["DISCONNECT", seconds] => client.disconnect_with_expiry(seconds.parse().unwrap_or(0)),
+        ["VANISH"] => _ = client.abandon(),
+        _ => return Ok("ERR unknown-command"),
+    }
+    Ok("OK")
+}
+
+/// Returns the body of the next message if it has arrived.
+pub(super) fn try_receive(client: &mut MqttClient) -> Option<String> {
+    while client.listen().now_or_never() == Some(Ok(())) {}
+    client.inbox.pop_front().map(|it| it.body)
+}
