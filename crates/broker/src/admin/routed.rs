@@ -199,7 +199,7 @@ impl Routed<'_> {
     /// Like [`Self::has_exchange`], but looks only on the shard of `other`, so that it needs no
     /// further one.
     #[doc(hidden)]
-    pub async fn has_exchange_beside(self, name: &str, other: &str) -> bool {
+    pub async fn has_exchange_on_shard_of(self, name: &str, other: &str) -> bool {
         self.0.owner(name) == self.0.owner(other) && self.has_exchange(name).await
     }
 

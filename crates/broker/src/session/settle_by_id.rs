@@ -75,7 +75,11 @@ impl Call for SettleIn<'_> {
     }
 
     fn repeat(&self) -> Repeat {
-        Repeat::RunAgain
+        match self.verdict.0 {
+            Verdict::Ack | Verdict::Reject | Verdict::Extend(_) => Repeat::RunAgain,
+            // The message may have been delivered again, and must not be taken from that consumer.
+            _ => Repeat::Fail,
+        }
     }
 
     async fn run(self, session: &mut ShardSession) -> Self::Reply {
@@ -116,8 +120,11 @@ impl Call for SettleIn<'_> {
         }
         // The previous leader may have removed a message for this call.
         if session.may_be_repeated() && !matches!(verdict, Verdict::Extend(_)) {
-            let is_missing = |it: &&mut Result<(), Refusal>| **it == Err(Refusal::NoSuchMessage);
-            results.iter_mut().filter(is_missing).for_each(|it| *it = Ok(()));
+            for ((id, _), result) in messages.iter().zip(&mut results) {
+                if id.shard == SHARD && *result == Err(Refusal::NoSuchMessage) {
+                    *result = Ok(());
+                }
+            }
         }
         Ok(results)
     }

@@ -212,6 +212,13 @@ impl Ready {
         }
     }
 
+    /// Like [`Self::hold_key`], but only for the message that is next in the key's order.
+    pub(crate) fn confirm_holder(&mut self, key: u64, position: Position) {
+        if let Some(there) = self.keys.get_mut(&key).filter(|it| it.holder == Some(position)) {
+            there.is_provisional = false;
+        }
+    }
+
     /// Like [`Self::hold_key`], but shares the key if another message holds it. A new leader
     /// restores several deliveries with one key if their acks were not committed.
     pub(crate) fn share_key(&mut self, key: u64, position: Position) {

@@ -200,7 +200,7 @@ fn exchange_arguments(
 /// Binds a new exchange to the [`STAND_IN`] that an earlier release created for its name.
 async fn connect_stand_in(session: &mut Session, name: &str) -> Result<(), Problem> {
     let stand_in = format!("{STAND_IN}{name}");
-    if session.routed().has_exchange_beside(&stand_in, name).await
+    if session.routed().has_exchange_on_shard_of(&stand_in, name).await
         && session.routed().inspect_exchange(&stand_in).await.is_ok()
     {
         let (from, to) = (Resource::Exchange(&stand_in), Resource::Exchange(name));

@@ -66,6 +66,7 @@ impl Issuers {
         let before = before.unwrap_or_default();
         // A reload can replace all issuers, and the old ones still use their files.
         let mut free: Vec<_> = (0..2 * ISSUERS_MAX)
+            // The WAL tolerates this prefix in a new data directory.
             .filter_map(|it| Some(directory.as_ref()?.join(format!("jwt-keys-{it}.json"))))
             .filter(|path| before.issuers.iter().all(|it| it.keys.saved.as_ref() != Some(path)))
             .collect();

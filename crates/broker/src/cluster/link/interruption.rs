@@ -22,7 +22,7 @@ pub fn interrupt_calls(decision: Decision) {
     let _ = DECISION.set(decision);
 }
 
-pub(super) fn allow<'a>(name: &'a str, shard: u16, served: Served<'a>) -> Served<'a> {
+pub(super) fn interruptible<'a>(name: &'a str, shard: u16, served: Served<'a>) -> Served<'a> {
     let Some(decision) = DECISION.get() else { return served };
     let pass = async move |moment| {
         if decision(name, shard, moment) {

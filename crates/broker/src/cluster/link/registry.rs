@@ -24,7 +24,7 @@ pub(super) fn serve<'a>(
     let shard = end.session.here();
     let served = start(end, name, bytes)?;
     #[cfg(feature = "testing")]
-    let served = super::interruption::allow(name, shard, served);
+    let served = super::interruption::interruptible(name, shard, served);
     Some(served)
 }
 

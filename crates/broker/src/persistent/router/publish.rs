@@ -39,7 +39,7 @@ pub struct SingleMessage<'a> {
 pub enum Attempt {
     /// The reply has to wait for the outcome's commit, or for that of `stored` if it is set.
     Done { outcome: Outcome, stored: Option<Ticket> },
-    /// Nothing was published, because the retained messages have reached their limit.
+    /// The retained messages have reached their limit. Only other shards may have the message.
     RetainedFull,
     /// Offer the same message again after a pause.
     Pause,
@@ -227,7 +227,7 @@ impl Session {
     #[doc(hidden)]
     #[inline]
     pub fn can_batch_copies(&self) -> bool {
-        !self.is_sharded() || self.shards().len() == 1
+        self.shards().len() == 1
     }
 }
 

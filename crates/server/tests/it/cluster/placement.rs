@@ -109,8 +109,13 @@ fn compare_one_shard(placement: &str, keeps_connections: bool) {
         node.set("COURANT_CLUSTER_KEEP_CONNECTIONS", &keeps_connections);
         node.set("COURANT_NATIVE_PING_INTERVAL", "1h");
     });
-    let clients = [cluster.follower(), cluster.leader()].map(|it| cluster.client(it));
+    let follower = cluster.follower();
+    let mut probe = cluster.client(follower);
+    let clients = [follower, cluster.leader()].map(|it| cluster.client(it));
     compare(placement, clients, PREFIXES.map(str::to_owned));
+    // Only a connection on a home survives a leader change.
+    cluster.lead(follower);
+    assert_eq!(probe.line("STATS queue:one/jobs").is_ok(), keeps_connections);
 }
 
 #[test]

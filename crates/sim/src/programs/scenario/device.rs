@@ -13,8 +13,12 @@ use futures_util::FutureExt as _;
 use crate::client::Lost;
 use crate::client::mqtt::{Message, MqttClient};
 
+fn number(word: &str) -> u8 {
+    word.parse().expect("a number below 256")
+}
+
 fn message(topic: &str, qos: &str, body: &str, is_retained: bool) -> Message {
-    let (topic, body, qos) = (topic.to_owned(), body.to_owned(), qos.parse().unwrap_or(1));
+    let (topic, body, qos) = (topic.to_owned(), body.to_owned(), number(qos));
     Message { topic, body, qos, is_retained, is_duplicate: false }
 }
 
@@ -26,7 +30,7 @@ pub(super) async fn request(client: &mut MqttClient, command: &str) -> Result<&'
             let will = message(topic, "1", body, false);
             client.try_connect(Some(&will)).await.map_err(|_| Lost)?;
         }
-        ["SUBSCRIBE", filter, qos] => client.subscribe(filter, qos.parse().unwrap_or(1)).await?,
+        ["SUBSCRIBE", filter, qos] => client.subscribe(filter, number(qos)).await?,
         [verb @ ("PUBLISH" | "RETAIN"), topic, qos, body] => {
             let (message, id) =
                 (message(topic, qos, body, verb == "RETAIN"), client.next_packet_id());
@@ -38,15 +42,16 @@ pub(super) async fn request(client: &mut MqttClient, command: &str) -> Result<&'
             }
         }
         ["DISCONNECT"] => client.disconnect(),
-        ["DISCONNECT", seconds] => client.disconnect_with_expiry(seconds.parse().unwrap_or(0)),
+        ["DISCONNECT", seconds] => client.disconnect_with_expiry(number(seconds)),
         ["VANISH"] => _ = client.abandon(),
         _ => return Ok("ERR unknown-command"),
     }
     Ok("OK")
 }
 
-/// Returns the body of the next message if it has arrived.
+/// Returns the next message if it has arrived, or `lost` if the connection has ended.
 pub(super) fn try_receive(client: &mut MqttClient) -> Option<String> {
     while client.listen().now_or_never() == Some(Ok(())) {}
-    client.inbox.pop_front().map(|it| it.body)
+    let message = client.inbox.pop_front().map(|it| format!("MSG {}", it.body));
+    message.or_else(|| (!client.is_connected()).then(|| "lost".to_owned()))
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use courant::{
-    Client, EmbeddedSession, MessageId, PolicyRule, Principal, Refusal, Refused, Session, Since,
-    SubscribeOptions, Subscribed, Verdict,
+    Client, MessageId, PolicyRule, Principal, Refusal, Refused, Session, Since, SubscribeOptions,
+    Subscribed, Verdict,
 };
 
 use crate::world::World;
@@ -20,7 +20,8 @@ pub(super) async fn request(world: &World, server: usize, command: &str) -> Stri
     let command = command.to_owned();
     let done = process.spawn(async move {
         let user = Arc::new(Principal::unrestricted("embedded"));
-        let mut embedded: EmbeddedSession = home.internal_session("/", &user, Client::default())?;
+        let namespace = command.strip_prefix("delete_namespace ").unwrap_or("/");
+        let mut embedded = home.internal_session(namespace, &user, Client::default())?;
         let result = run(embedded.session(), &command.split(' ').collect::<Vec<_>>()).await;
         embedded.session().close_and_wait().await;
         result
@@ -51,14 +52,15 @@ async fn run(session: &mut Session, words: &[&str]) -> Result<String, Refused> {
             session.set_policy(rule).await?;
         }
         ["delete_policy", name] => _ = session.delete_policy(name, false).await?,
-        ["delete_namespace"] => session.delete_namespace().await?,
+        ["delete_namespace", _] => session.delete_namespace().await?,
         ["delete_mqtt_state"] => session.delete_mqtt_state().await?,
         ["receive", queue] => {
             let claimed = session.receive(queue, 10, Duration::ZERO, None).await?;
             return Ok(claimed.len().to_string());
         }
-        ["settle_in", queue, message] => {
-            let results = session.settle_in(queue, &[(id(message)?, None)], Verdict::Ack).await?;
+        ["settle_in", queue, message, verdict] => {
+            let verdict = if verdict == "ack" { Verdict::Ack } else { Verdict::Nack };
+            let results = session.settle_in(queue, &[(id(message)?, None)], verdict).await?;
             results.into_iter().collect::<Result<(), _>>()?;
             session.sync_settles().await?;
         }

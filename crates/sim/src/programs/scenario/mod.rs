@@ -13,13 +13,14 @@
 //! | `fault Crash 1 500` | A fault starts at a node and lasts this many milliseconds |
 //! | `fault Transfer 0 1 within 40` | The same, at a time in the next 40 ms that the seed selects |
 //! | `fault leader` | Shard 0 soon loses its leader, in a way that the seed selects |
-//! | `interrupt purge_at RunAgain` | The leader changes in the next such call, with this rule |
+//! | `interrupt purge_at RunAgain` | The leader changes in the next call with this name |
 //! | `heal` | Waits until all faults are over |
 //!
 //! In a command, `$x` is the handle of the message with the body `x`, and `@x` is its ID.
 //!
 //! An even seed interrupts calls before they run, and an odd one after their commit. If the results
-//! differ, write them as `< BEFORE | AFTER`.
+//! differ, write them as `< BEFORE | AFTER`. A test of the broker compares the repeat rule after
+//! the name with that of the call.
 
 mod device;
 mod embedded;
@@ -185,7 +186,7 @@ impl Conversation {
     /// Returns the next delivery or notice if it has arrived.
     fn try_receive(&mut self, by: &str) -> Option<String> {
         if let Some(device) = self.devices.get_mut(by) {
-            return device::try_receive(device).map(|body| format!("MSG {body}"));
+            return device::try_receive(device);
         }
         let Some(delivery) = self.client(by).try_receive() else {
             return self.client(by).notices.pop_front();
