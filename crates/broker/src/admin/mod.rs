@@ -4,8 +4,8 @@
 //! `convert/` translates between that model and the broker's types. The other files implement the
 //! larger operations.
 //!
-//! In a sharded cluster, a request runs on the session's home shard, and each of its steps goes to
-//! the shard that owns the name. Error messages are therefore the same from every home.
+//! In a sharded cluster, a request runs on the session's own shard, and each of its steps goes to
+//! the shard that owns the name. Error messages are therefore the same from every shard.
 
 pub(crate) mod browse;
 pub(crate) mod catalog;

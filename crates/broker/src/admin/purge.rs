@@ -37,7 +37,7 @@ impl ShardSession {
     }
 }
 
-/// Purges a queue, and returns the number of its ready messages.
+/// Purges a queue, and returns the number of its ready and delayed messages.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Purge<'a> {
     queue: &'a str,
