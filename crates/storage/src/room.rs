@@ -16,6 +16,7 @@
 //!
 //! The disk is *nearly full* while the current segment is the last one that fits. Appends are still
 //! admitted then, so the caller can keep that segment for the messages that help to free space.
+//! Shortly before, only a little data may be pending, because it can end up in that segment.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -67,8 +68,9 @@ pub(crate) struct Room {
     #[default(AtomicU64::new(u64::MAX))]
     restart_bytes: AtomicU64,
     is_full: AtomicBool,
-    /// Whether the volume had less free space than one segment when it was last measured.
-    lacks_segment: AtomicBool,
+    /// The free space of the volume when it was last measured.
+    #[default(AtomicU64::new(u64::MAX))]
+    free_bytes: AtomicU64,
     has_next_segment: AtomicBool,
 }
 
@@ -101,6 +103,9 @@ impl Room {
         is_opening: bool,
     ) -> Result<(), NoRoom> {
         let (bytes, limit) = match purpose {
+            Purpose::Messages { .. } if self.could_fill_last_segment(pending) => {
+                return Err(NoRoom::ForNow);
+            }
             Purpose::Messages { bytes } => (bytes as u64, &self.messages_bytes),
             Purpose::Upkeep if is_opening => (OPENING_BYTES, &self.restart_bytes),
             Purpose::Upkeep => (self.upkeep_bytes_max, &self.upkeep_bytes),
@@ -116,6 +121,15 @@ impl Room {
             return Ok(());
         }
         Err(if !is_full && alone <= limit { NoRoom::ForNow } else { NoRoom::OfDisk })
+    }
+
+    /// Returns true if the next segment may be the last, and `pending` is a large part of one.
+    fn could_fill_last_segment(&self, pending: usize) -> bool {
+        self.lacks_segments(2) && pending as u64 > self.segment_bytes / 8
+    }
+
+    fn lacks_segments(&self, count: u64) -> bool {
+        self.free_bytes.load(Ordering::Acquire) < count * self.segment_bytes
     }
 
     /// Returns true if segments of their own can be made for so many bytes: a system call, for the
@@ -139,15 +153,12 @@ impl Room {
     /// Returns true if the disk is full, or has no segment to follow the current one.
     pub(crate) fn is_nearly_full(&self) -> bool {
         // Stopping before a prepared segment would keep the current one from being reclaimed.
-        self.is_full()
-            || self.lacks_segment.load(Ordering::Acquire)
-                && !self.has_next_segment.load(Ordering::Acquire)
+        self.is_full() || self.lacks_segments(1) && !self.has_next_segment.load(Ordering::Acquire)
     }
 
     /// Notes a measurement of the volume.
     pub(crate) fn note_space(&self, space: Option<Space>) {
-        let lacks_segment = space.is_some_and(|it| it.available < self.segment_bytes);
-        self.lacks_segment.store(lacks_segment, Ordering::Release);
+        self.free_bytes.store(space.map_or(u64::MAX, |it| it.available), Ordering::Release);
     }
 
     /// What upkeep may still take of a full disk; `None` while it is not full.
@@ -304,6 +315,18 @@ mod tests {
         assert!(room.is_nearly_full() && !room.is_full());
         room.note_space(Some(Space { total: 64 << 20, used: 59 << 20, available: 5 << 20 }));
         assert!(!room.is_nearly_full());
+    }
+
+    #[test]
+    fn a_burst_of_messages_does_not_fill_the_last_segment() {
+        let room = room();
+        let note_free = |available| room.note_space(Some(Space { total: 0, used: 0, available }));
+        note_free(8 << 20);
+        assert_eq!(room.check(messages(100), 2 << 20, false), Ok(()));
+        note_free(7 << 20);
+        assert_eq!(room.check(messages(100), 2 << 20, false), Err(NoRoom::ForNow));
+        assert_eq!(room.check(messages(100), 512 << 10, false), Ok(()));
+        assert_eq!(room.check(Purpose::Upkeep, 2 << 20, false), Ok(()));
     }
 
     #[test]
