@@ -41,6 +41,14 @@ async function list(queue: string): Promise<string[]> {
   return items.map(({ state, message }) => `${state} ${message.payload ?? ""}`);
 }
 
+async function awaitDeadLetters(queue: string, count: number): Promise<void> {
+  // The broker creates the dead-letter queue in the background, so it may not exist yet.
+  for (let tries = 0; (await list(`${queue}/dead`).catch(() => [])).length < count; tries++) {
+    assert(tries < 1000, `${queue} has fewer than ${count} dead letters`);
+    await setTimeout(20);
+  }
+}
+
 /** Acks the next message, or nacks it if there is a reason. */
 async function work(queue: string, reason?: string): Promise<void> {
   const { messages } =
@@ -59,7 +67,7 @@ test("an order is found, its failure is read, and it is retried", async () => {
   const id = await publish("queue:orders", ['{"order":1234}']);
   await work("orders", "gateway timeout");
   await work("orders", "card declined");
-  while ((await list("orders/dead")).length === 0) await setTimeout(20);
+  await awaitDeadLetters("orders", 1);
   const reader = await Reader.open(browser, broker.url);
   await find(reader, "1234");
   await reader.click(reader.link('{"order":1234}'));
@@ -128,7 +136,7 @@ test("a filter stays within its group, and a long match is redriven whole", asyn
   await publish("queue:long", ["needle", body]);
   await work("long", "other");
   await work("long", "big");
-  while ((await list("long/dead")).length < 2) await setTimeout(20);
+  await awaitDeadLetters("long", 2);
   const group = "queue=long/dead&error=big&from=queue:long&cause=max-attempts";
   const reader = await Reader.open(browser, `${broker.url}/#/dead-letters?${group}`);
   await reader.page.getByLabel("Filter messages").fill("needle");
