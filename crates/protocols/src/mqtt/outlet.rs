@@ -5,7 +5,7 @@ use super::filters::{Options, Path};
 use super::message::write_properties;
 use super::problem::Problem;
 use super::share;
-use super::topic::topic_of;
+use super::topic::{QUEUE, topic_of};
 use crate::net::socket::Writer;
 use crate::net::source::PeerPort;
 use crate::net::write_buffer::Sending;
@@ -195,6 +195,9 @@ impl MqttOutlet {
     ) -> Option<Plan> {
         let handle = Handle { seq: message.id.seq, lease: message.lease };
         let qos = if message.is_transient { 0 } else { own.qos() };
+        // At `QoS` 0, a job would be acked before its worker has received it.
+        let is_job = || state.shared.get(&tag).is_some_and(|(filter, _)| filter.starts_with(QUEUE));
+        let qos = if qos == 0 && tag != OWN && is_job() { 1 } else { qos };
         let published = (qos, own.has(MqttExtension::RETAIN));
         let (mut plan, mut is_wanted) = (Plan::default(), false);
         let (mut is_withheld, mut is_matched) = (false, tag != OWN);

@@ -51,7 +51,7 @@ fn its_own_qos_0_deliveries_make_room() {
     let site = Site::start("");
     site.declare("DECLARE queue:q max_length:3 overflow:block");
     let mut client = site.mqtt(ADMIN, "p", 0);
-    client.subscribe("$queue/q", 1).unwrap();
+    client.subscribe("$queue/q", 0).unwrap();
     let publish = |number| packet(0x30, &[&text("$queue/q"), &[0, number]]);
     client.send(&(0..20).flat_map(publish).collect::<Vec<_>>()).unwrap();
     for number in 0..20 {

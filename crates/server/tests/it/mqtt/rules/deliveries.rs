@@ -120,6 +120,20 @@ fn a_shared_qos_2_delivery_stays_with_its_session() {
 }
 
 #[test]
+fn a_job_that_was_published_at_qos_0_returns_if_its_worker_does_not_ack_it() {
+    let broker = start();
+    broker.done("declare queue:jobs");
+    let mut producer = clean(&broker, "");
+    producer.publish(("$queue/jobs", "job"), 0, 0).unwrap();
+    for _ in 0..2 {
+        let mut worker = clean(&broker, "");
+        worker.subscribe("$queue/jobs", 1).unwrap();
+        let job = worker.message().unwrap();
+        assert_eq!((&*job.payload, job.flags.0), ("job", 1));
+    }
+}
+
+#[test]
 fn a_wrong_ack_closes_the_connection_and_keeps_the_message() {
     let broker = start();
     for (qos, wrong) in [(1, PubRec), (1, PubComp), (2, PubAck), (2, PubComp)] {
