@@ -2,6 +2,14 @@
 //!
 //! Transactions and publishes without a confirm use the channel of the latest subscription. The
 //! handle of a delivery is its channel, a dot and its delivery tag.
+//!
+//! Scenarios can also use these commands, which the text protocol lacks:
+//!
+//! | Command | Meaning |
+//! | --- | --- |
+//! | `SUB ... main:yes` | Consumes on channel 1 |
+//! | `PREFETCH COUNT` | Sets one prefetch limit for all consumers of channel 1 |
+//! | `CLOSE`, `OPEN` | Closes or opens channel 1 |
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -77,13 +85,47 @@ impl Amqp {
         self.open(MAIN, out);
     }
 
-    fn subscribe(&mut self, command: Command<'_>, out: &mut Vec<u8>) -> u16 {
+    /// Opens the channel of a subscription, and sets its prefetch limit.
+    fn open_next(&mut self, command: Command<'_>, out: &mut Vec<u8>) -> u16 {
         self.latest += 1;
-        let (number, tag) = (self.latest, command.option("sub_id").unwrap_or_default());
+        let number = self.latest;
         self.open(number, out);
         let credit = command.option("credit").and_then(|it| it.parse().ok()).unwrap_or(0);
         method::write(out, number, MethodId(60, 10), |it| it.u32(0).u16(credit).u8(0));
         self.channel(number).waiting.push_back(None);
+        number
+    }
+
+    /// Writes the method of a command that has its response on channel 1.
+    fn call_main(&mut self, command: Command<'_>, out: &mut Vec<u8>) {
+        match command.verb() {
+            "CONNECT" | "OPEN" => {
+                if command.verb() == "OPEN" {
+                    self.open(MAIN, out);
+                } else {
+                    self.connect(out);
+                }
+                // The command itself waits for the channel.
+                self.channel(MAIN).waiting.pop_back();
+            }
+            "CLOSE" => {
+                method::write(out, MAIN, id::CHANNEL_CLOSE, |it| it.u16(200).short(b"").u32(0));
+            }
+            "PREFETCH" => {
+                let count = command.body().parse().expect("a prefetch limit");
+                method::write(out, MAIN, MethodId(60, 10), |it| it.u32(0).u16(count).u8(1));
+            }
+            "GET" => {
+                let queue = command.destination(0).1.as_bytes();
+                method::write(out, MAIN, MethodId(60, 70), |it| it.u16(0).short(queue).u8(0));
+            }
+            _ => change(out, MAIN, command),
+        }
+    }
+
+    fn subscribe(&mut self, command: Command<'_>, out: &mut Vec<u8>) -> u16 {
+        let number = if command.is_set("main") { MAIN } else { self.open_next(command, out) };
+        let tag = command.option("sub_id").unwrap_or_default();
         self.channel(number).subscription = Some(tag.to_owned());
         let (queue, flags) =
             (command.destination(0).1, bits(&[false, command.option("ack").is_some()]));
@@ -197,11 +239,6 @@ impl Dialect for Amqp {
         let subscribed = self.channels.iter().find(has_tag).map(|it| *it.0);
         // The channel on which a response will come, or else the reply itself.
         let awaited = match (command.verb(), subscribed) {
-            ("CONNECT", _) => {
-                self.connect(bytes);
-                self.channel(MAIN).waiting.pop_back();
-                Ok(MAIN)
-            }
             ("QUIT", _) => Ok(quit(bytes)),
             ("SUB", Some(_)) => Err(Reply::error("subscription-exists")),
             ("SUB", None) => Ok(self.subscribe(command, bytes)),
@@ -212,11 +249,6 @@ impl Dialect for Amqp {
                     it.short(tag.unwrap_or_default().as_bytes()).u8(0)
                 });
                 Ok(number)
-            }
-            ("GET", _) => {
-                let queue = command.destination(0).1.as_bytes();
-                method::write(bytes, MAIN, MethodId(60, 70), |it| it.u16(0).short(queue).u8(0));
-                Ok(MAIN)
             }
             ("ACK" | "NACK" | "REJECT", _) => {
                 let number = Self::settle(command, bytes);
@@ -251,7 +283,7 @@ impl Dialect for Amqp {
                 return publish(bytes, MAIN, command, true);
             }
             _ => {
-                change(bytes, MAIN, command);
+                self.call_main(command, bytes);
                 Ok(MAIN)
             }
         };

@@ -86,7 +86,8 @@ pub(super) fn change(out: &mut Vec<u8>, channel: u16, command: Command<'_>) {
         ("DECLARE", _) => method::write(out, channel, MethodId(40, 10), |it| {
             let kind =
                 command.option("kind").unwrap_or("fanout").replace("hash", "x-consistent-hash");
-            let flags = bits(&[set("passive"), true, set("auto_delete"), set("internal")]);
+            let is_durable = command.option("durable") != Some("no");
+            let flags = bits(&[set("passive"), is_durable, set("auto_delete"), set("internal")]);
             let it = it.u16(0).short(name).short(kind.as_bytes()).u8(flags);
             it.table(|table| {
                 add_text(table, "alternate-exchange", command.option("alternate_name"));

@@ -1,6 +1,6 @@
 //! An MQTT 3.1.1 and 5 client, which keeps its session state across connections.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Buf as _;
 use courant_wire::mqtt::{PacketKind, Read, packet};
@@ -31,6 +31,10 @@ pub(crate) struct MqttClient {
     /// The packet IDs of received `QoS` 2 messages that have not been released.
     unreleased: BTreeSet<u16>,
     pub(crate) inbox: VecDeque<Message>,
+    /// The Receive Maximum of the next connection.
+    pub(crate) receive_max: Option<u8>,
+    /// If set, the client acks only on request, and this has the packet ID of each body.
+    pub(crate) unacked: Option<BTreeMap<String, u16>>,
 }
 
 fn put_text(out: &mut Vec<u8>, text: &str) {
@@ -57,6 +61,8 @@ impl MqttClient {
             last_packet,
             unreleased,
             inbox,
+            receive_max: None,
+            unacked: None,
         }
     }
 
@@ -93,7 +99,10 @@ impl MqttClient {
         ]);
         if self.is_v5 {
             // The session expiry interval.
-            body.extend([5, 0x11, 0, u8::from(self.is_persistent), 0, 0]);
+            let mut properties = vec![0x11, 0, u8::from(self.is_persistent), 0, 0];
+            properties.extend(self.receive_max.iter().flat_map(|max| [0x21, 0, *max]));
+            body.push(u8::try_from(properties.len()).unwrap_or(0));
+            body.extend(properties);
         }
         put_text(&mut body, &self.id);
         if let Some(will) = will {
@@ -161,6 +170,12 @@ impl MqttClient {
     pub(crate) async fn release(&mut self, id: u16) -> Result<(), Lost> {
         self.send(0x62, &id.to_be_bytes());
         self.response(PacketKind::PubComp, "PUBREL").await.map(drop)
+    }
+
+    /// Acks a message of `QoS` 1 that is in [`Self::unacked`].
+    pub(crate) fn ack(&mut self, body: &str) {
+        let id = self.unacked.as_mut().and_then(|it| it.remove(body));
+        self.send(0x40, &id.expect("an unacked message").to_be_bytes());
     }
 
     /// Waits until the server has handled all packets so far.
@@ -255,7 +270,9 @@ impl MqttClient {
             &self.id,
             format_args!("< PUBLISH {body} as packet {id}, duplicate {is_duplicate}"),
         );
-        if qos > 0 {
+        if let Some(unacked) = &mut self.unacked {
+            unacked.insert(body.clone(), id);
+        } else if qos > 0 {
             self.send(if qos == 1 { 0x40 } else { 0x50 }, &id.to_be_bytes());
         }
         if qos < 2 || self.unreleased.insert(id) {

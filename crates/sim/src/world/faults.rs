@@ -1,15 +1,18 @@
 //! The faults, and what each does to the world.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use courant::memory::SHARE_PERCENT;
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use super::World;
 use super::incidents::Incident;
 use super::network::sent_chunks;
 use super::raft::LEASE_MS;
 use crate::host::{MEMORY_BYTES, Process, below, now_ms, sleep_ms};
+use crate::rules::Rule;
 use crate::trace;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,7 +130,24 @@ impl Fault {
     }
 }
 
+/// A fault of at least this length lasts until [`World::heal`], which must come before its end.
+pub(crate) const UNTIL_HEALED_MS: u64 = 120_000;
+
 impl World {
+    /// Ends the faults that last until they are healed.
+    pub(crate) fn heal(&self) {
+        self.healing.notify_waiters();
+    }
+
+    /// Waits for the end of a fault.
+    async fn outlast(&self, lasts_ms: u64) {
+        if lasts_ms < UNTIL_HEALED_MS {
+            sleep_ms(lasts_ms).await;
+        } else if timeout(Duration::from_millis(lasts_ms), self.healing.notified()).await.is_err() {
+            trace::fail(Rule::Liveness, "the scenario is stuck during a fault");
+        }
+    }
+
     /// Injects faults until `is_wanted` returns false, and waits for the recovery from all of them.
     pub(crate) async fn inject(&'static self, faults: &[Fault], is_wanted: impl Fn() -> bool) {
         let mut running = Vec::new();
@@ -220,7 +240,7 @@ impl World {
             _ => self.stalled_consumers.send_modify(|count| *count += 1),
         }
         self.tick();
-        sleep_ms(lasts_ms).await;
+        self.outlast(lasts_ms).await;
         match kind {
             FaultKind::Crash | FaultKind::CleanStop => server.start(self, index),
             FaultKind::PowerCut => {
@@ -266,7 +286,7 @@ impl World {
             FaultKind::DeposedLeader => {
                 self.servers[index].isolations.fetch_add(1, Relaxed);
                 self.tick();
-                sleep_ms(lasts_ms).await;
+                self.outlast(lasts_ms).await;
                 self.servers[index].isolations.fetch_sub(1, Relaxed);
             }
             _ => {
@@ -275,7 +295,7 @@ impl World {
                 if lasts_ms.is_multiple_of(2) {
                     group.state.lock().depose(0, None);
                 }
-                sleep_ms(lasts_ms).await;
+                self.outlast(lasts_ms).await;
                 group.state.lock().stops -= 1;
             }
         }

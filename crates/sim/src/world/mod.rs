@@ -21,7 +21,7 @@ use std::time::Duration;
 use courant::cluster::Tunnel;
 use courant::{Broker, Options};
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::host::{Jitter, Process, below, sleep_ms};
 use crate::rules::{PATIENCE_MS, Rule};
@@ -63,6 +63,8 @@ pub(crate) struct World {
     pub(crate) incidents: Incidents,
     /// The number of faults that stop the consumers of output queues, so that those fill up.
     pub(crate) stalled_consumers: watch::Sender<u32>,
+    /// Ends the faults that have no fixed duration.
+    healing: Notify,
 }
 
 impl World {
@@ -73,9 +75,16 @@ impl World {
             _ => (0..NODES).map(|it| Server::new(format!("node{it}"), shards)).collect(),
         };
         let groups = (0..shards).map(|_| Group::default()).collect();
-        let (connections, incidents, stalled_consumers) = Default::default();
-        let world =
-            Self { shards, timing, servers, groups, connections, incidents, stalled_consumers };
+        let world = Self {
+            shards,
+            timing,
+            servers,
+            groups,
+            connections: Default::default(),
+            incidents: Incidents::default(),
+            stalled_consumers: watch::Sender::new(0),
+            healing: Notify::new(),
+        };
         let world: &'static Self = Box::leak(Box::new(world));
         for (index, server) in world.servers.iter().enumerate() {
             server.volume.sync_ms.store(timing.sync_ms, Relaxed);

@@ -7,6 +7,10 @@
 //! | `PUBLISH TOPIC QOS BODY`, `RETAIN TOPIC QOS BODY` | Publishes at `QoS` 1 or 2, to the end |
 //! | `DISCONNECT [SECONDS]` | Disconnects, with a new session expiry if that is given |
 //! | `VANISH` | Closes the connection without a word |
+//! | `RECEIVE_MAX COUNT` | Sets the Receive Maximum of the next connections |
+//! | `HOLD`, `ACK BODY` | After `HOLD`, messages show their `packet:ID` and need an `ACK` |
+
+use std::collections::BTreeMap;
 
 use futures_util::FutureExt as _;
 
@@ -44,6 +48,9 @@ pub(super) async fn request(client: &mut MqttClient, command: &str) -> Result<&'
         ["DISCONNECT"] => client.disconnect(),
         ["DISCONNECT", seconds] => client.disconnect_with_expiry(number(seconds)),
         ["VANISH"] => _ = client.abandon(),
+        ["RECEIVE_MAX", count] => client.receive_max = Some(number(count)),
+        ["HOLD"] => client.unacked = Some(BTreeMap::new()),
+        ["ACK", body] => client.ack(body),
         _ => return Ok("ERR unknown-command"),
     }
     Ok("OK")
@@ -52,6 +59,9 @@ pub(super) async fn request(client: &mut MqttClient, command: &str) -> Result<&'
 /// Returns the next message if it has arrived, or `lost` if the connection has ended.
 pub(super) fn try_receive(client: &mut MqttClient) -> Option<String> {
     while client.listen().now_or_never() == Some(Ok(())) {}
-    let message = client.inbox.pop_front().map(|it| format!("MSG {}", it.body));
+    let message = client.inbox.pop_front().map(|Message { body, .. }| {
+        let id = client.unacked.as_ref().and_then(|it| it.get(&body));
+        format!("MSG {body}{}", id.map(|id| format!(" packet:{id}")).unwrap_or_default())
+    });
     message.or_else(|| (!client.is_connected()).then(|| "lost".to_owned()))
 }

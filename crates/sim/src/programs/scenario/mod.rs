@@ -9,12 +9,19 @@
 //! | `a > COMMAND` | It sends a command, which must succeed |
 //! | `a > COMMAND < WORDS` | The reply must contain these words, and none that starts with `!` |
 //! | `a repeats COMMAND < WORDS` | It repeats the command until the reply matches |
+//! | `a retries COMMAND < WORDS` | The same, with a new connection for each attempt |
+//! | `a > VANISH` | It closes its connection without a word |
 //! | `a < WORDS` | The next delivery or notice must match. `nothing` means that none arrives |
+//! | `a < lost` | Its connection must end |
+//! | `within 4000` | The next step must take at most this many milliseconds |
+//! | `sleep 1000` | Waits for this many milliseconds |
 //! | `fault Crash 1 500` | A fault starts at a node and lasts this many milliseconds |
 //! | `fault Transfer 0 1 within 40` | The same, at a time in the next 40 ms that the seed selects |
+//! | `fault Crash 1` | The fault lasts until `heal` |
+//! | `fault StoppedShard shard 1` | The same, for a shard or its leader |
 //! | `fault leader` | Shard 0 soon loses its leader, in a way that the seed selects |
 //! | `interrupt purge_at RunAgain` | The leader changes in the next call with this name |
-//! | `heal` | Waits until all faults are over |
+//! | `heal` | Ends the faults without a duration, and waits until all are over |
 //!
 //! In a command, `$x` is the handle of the message with the body `x`, and `@x` is its ID.
 //!
@@ -39,7 +46,7 @@ use crate::client::{Client, Command, Delivery, Endpoint, Lost, Protocol, check_p
 use crate::host::{below, now_ms, sleep_ms};
 use crate::rules::Rule;
 use crate::trace;
-use crate::world::faults::{Fault, FaultKind};
+use crate::world::faults::{Fault, FaultKind, UNTIL_HEALED_MS};
 use crate::world::{NODES, World};
 
 /// How long a client waits to see that nothing arrives.
@@ -54,12 +61,23 @@ enum Step {
     Connect(String, Endpoint),
     AddDevice(String, usize),
     AddEmbedded(String, usize),
-    Request { by: String, command: String, expected: String, repeats: bool },
+    Request { by: String, command: String, expected: String, attempts: Attempts },
     Receive { by: String, expected: String },
     Fault { kind: FaultKind, server: usize, lasts_ms: u64, within_ms: u64 },
+    ShardFault(FaultKind, u16),
     ChangeLeader,
     Interrupt(String),
     Heal,
+    Within(u64),
+    Sleep(u64),
+}
+
+/// What a client does if a reply does not match.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum Attempts {
+    One,
+    Repeated,
+    Reconnected,
 }
 
 impl Script {
@@ -102,6 +120,17 @@ impl Step {
             ["interrupt", name, _] => Self::Interrupt(name.to_owned()),
             [by, "uses", "embedded", server] => Self::AddEmbedded(by.to_owned(), node(server)?),
             [by, "uses", "mqtt", server] => Self::AddDevice(by.to_owned(), node(server)?),
+            ["within", ms] => Self::Within(ms.parse()?),
+            ["sleep", ms] => Self::Sleep(ms.parse()?),
+            ["fault", kind, "shard", shard] => {
+                Self::ShardFault(serde_json::from_value(kind.into())?, shard.parse()?)
+            }
+            ["fault", kind, server] => Self::Fault {
+                kind: serde_json::from_value(kind.into())?,
+                server: node(server)?,
+                lasts_ms: UNTIL_HEALED_MS,
+                within_ms: 0,
+            },
             ["fault", kind, server, lasts_ms, ref rest @ ..] => Self::Fault {
                 kind: serde_json::from_value(kind.into())?,
                 server: node(server)?,
@@ -116,16 +145,21 @@ impl Step {
                 let protocol = if protocol == "text" { Protocol::Text } else { Protocol::Amqp };
                 Self::Connect(by.to_owned(), Endpoint { protocol, server: node(server)? })
             }
-            [by, verb @ (">" | "repeats"), _, ..] => {
+            [by, verb @ (">" | "repeats" | "retries"), _, ..] => {
                 let rest = words[2..].join(" ");
                 let (command, expected) = rest.split_once(" < ").unwrap_or((&rest, "OK"));
                 let (command, expected) = (command.to_owned(), expected.to_owned());
-                Self::Request { by: client(by)?, command, expected, repeats: verb == "repeats" }
+                let attempts = match verb {
+                    ">" => Attempts::One,
+                    "repeats" => Attempts::Repeated,
+                    _ => Attempts::Reconnected,
+                };
+                Self::Request { by: client(by)?, command, expected, attempts }
             }
             [by, "<", _, ..] => Self::Receive { by: client(by)?, expected: words[2..].join(" ") },
             _ => bail!(
-                "a line must have connects, uses, >, repeats or <, or start with shards, fault, \
-                 interrupt or heal"
+                "a line must have connects, uses, >, repeats, retries or <, or start with shards, \
+                 fault, interrupt, heal, within or sleep"
             ),
         })
     }
@@ -149,6 +183,7 @@ fn differ(by: &str, seen: &str, expected: &str) -> ! {
 struct Conversation {
     world: &'static World,
     clients: BTreeMap<String, Client>,
+    endpoints: BTreeMap<String, Endpoint>,
     devices: BTreeMap<String, MqttClient>,
     /// The node of each embedded client.
     embedded: BTreeMap<String, usize>,
@@ -164,6 +199,11 @@ impl Conversation {
         self.clients.get_mut(name).expect("a client that has connected")
     }
 
+    async fn connect(&mut self, name: &str, endpoint: Endpoint) {
+        self.clients.insert(name.to_owned(), Client::connect(self.world, endpoint, name).await);
+        self.endpoints.insert(name.to_owned(), endpoint);
+    }
+
     fn keep_handle(&mut self, by: &str, delivery: &Delivery) {
         self.handles.insert((by.to_owned(), delivery.body.clone()), delivery.handle.clone());
     }
@@ -174,6 +214,10 @@ impl Conversation {
         }
         if let Some(server) = self.embedded.get(by) {
             return Ok(embedded::request(self.world, *server, command).await);
+        }
+        if command == "VANISH" {
+            self.clients.remove(by).inspect(|it| it.note("drops its connection"));
+            return Ok("OK".to_owned());
         }
         let reply = self.client(by).request(command).await?;
         reply.messages.iter().for_each(|it| self.keep_handle(by, it));
@@ -189,14 +233,15 @@ impl Conversation {
             return device::try_receive(device);
         }
         let Some(delivery) = self.client(by).try_receive() else {
-            return self.client(by).notices.pop_front();
+            let client = self.client(by);
+            return client.notices.pop_front().or(client.is_lost.then(|| "lost".to_owned()));
         };
         self.keep_handle(by, &delivery);
         let flag = if delivery.is_flagged { " redelivered" } else { "" };
         Some(format!("MSG {}{flag}", delivery.body))
     }
 
-    async fn request(&mut self, by: &str, command: &str, expected: &str, repeats: bool) {
+    async fn request(&mut self, by: &str, command: &str, expected: &str, attempts: Attempts) {
         let (start_ms, mut command) = (now_ms(), command.to_owned());
         for ((_, body), handle) in self.handles.iter().rev().filter(|it| it.0.0 == by) {
             command = command.replace(&format!("${body}"), handle);
@@ -205,12 +250,15 @@ impl Conversation {
             command = command.replace(&format!("@{body}"), id);
         }
         loop {
+            if attempts == Attempts::Reconnected {
+                self.connect(by, self.endpoints[by]).await;
+            }
             let reply = self.send(by, &command).await;
             let seen = reply.clone().unwrap_or("lost".to_owned());
             if matches(&seen, expected) {
                 return;
             }
-            if !repeats || reply.is_err() {
+            if attempts == Attempts::One || attempts == Attempts::Repeated && reply.is_err() {
                 differ(by, &seen, expected);
             }
             check_patience(self.world, start_ms, || format!("{by} keeps receiving `{seen}`"));
@@ -241,28 +289,41 @@ impl Conversation {
     }
 
     async fn heal(&mut self) {
+        self.world.heal();
         futures_util::future::join_all(self.faults.drain(..)).await;
     }
 }
 
 pub(super) async fn run(stage: &Stage, script: &Script) {
-    let (clients, devices, embedded, ids, handles, faults) = Default::default();
-    let mut talk =
-        Conversation { world: stage.world, clients, devices, embedded, ids, handles, faults };
+    let mut talk = Conversation {
+        world: stage.world,
+        clients: BTreeMap::new(),
+        endpoints: BTreeMap::new(),
+        devices: BTreeMap::new(),
+        embedded: BTreeMap::new(),
+        ids: BTreeMap::new(),
+        handles: BTreeMap::new(),
+        faults: Vec::new(),
+    };
     let moment = if stage.seed.is_multiple_of(2) { Moment::BeforeRun } else { Moment::AfterRun };
+    let mut limit_ms = None;
     for step in &script.0 {
+        let deadline_ms = limit_ms.take().map(|ms| now_ms() + ms);
         match step {
-            Step::Connect(name, endpoint) => {
-                let client = Client::connect(talk.world, *endpoint, name).await;
-                talk.clients.insert(name.clone(), client);
-            }
-            Step::Request { by, command, expected, repeats } => {
-                talk.request(by, command, choose(expected, moment), *repeats).await;
+            Step::Connect(name, endpoint) => talk.connect(name, *endpoint).await,
+            Step::Request { by, command, expected, attempts } => {
+                talk.request(by, command, choose(expected, moment), *attempts).await;
             }
             Step::Receive { by, expected } => talk.receive(by, choose(expected, moment)).await,
             &Step::Fault { kind, server, lasts_ms, within_ms } => {
                 let (server, after_ms) = (Some(server), below(within_ms + 1));
                 talk.strike(Fault { after_ms, server, ..Fault::now(kind, lasts_ms) });
+                sleep_ms(1).await;
+            }
+            &Step::ShardFault(kind, shard) => {
+                // The parity decides whether a stopped shard also loses its leader.
+                let lasts_ms = UNTIL_HEALED_MS + stage.seed % 2;
+                talk.strike(Fault { shard, ..Fault::now(kind, lasts_ms) });
                 sleep_ms(1).await;
             }
             Step::ChangeLeader => {
@@ -280,6 +341,11 @@ pub(super) async fn run(stage: &Stage, script: &Script) {
                 talk.faults.push(tokio::spawn(change));
             }
             Step::Heal => talk.heal().await,
+            Step::Within(ms) => limit_ms = Some(*ms),
+            Step::Sleep(ms) => sleep_ms(*ms).await,
+        }
+        if let Some(late_ms @ 1..) = deadline_ms.map(|ms| now_ms().saturating_sub(ms)) {
+            trace::fail(Rule::Liveness, &format!("{step:?} has ended {late_ms} ms too late"));
         }
     }
     talk.heal().await;
