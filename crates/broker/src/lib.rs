@@ -50,7 +50,6 @@ pub use admin::convert;
 pub use admin::explain::Finding;
 #[doc(hidden)]
 pub use admin::handlers::lists::{list_fields, object_fields};
-pub use admin::merged::{Details, Entry, EntryPage, Merged, QueueActivity, StoredTotals};
 pub use admin::metrics::{Metrics, QueueMetrics};
 #[doc(hidden)]
 pub use admin::overview::NOTICES;
@@ -59,7 +58,8 @@ pub use admin::overview::{
 };
 pub use admin::redrive::{Chosen, DeadGroup, Died, RedriveRequest};
 pub use admin::route_preview::Trace;
-pub use admin::routed::Routed;
+pub use admin::router::lookups::Routed;
+pub use admin::router::merged::{Details, Entry, EntryPage, Merged, QueueActivity, StoredTotals};
 pub use admin::{
     AdminAnswer, AdminRequest, BindingRule, Collection, Item, ListRequest, Page, Resource,
 };

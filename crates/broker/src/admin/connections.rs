@@ -132,7 +132,7 @@ pub(crate) fn listed_id(shard: u16, SessionId(key): SessionId) -> SessionId {
 }
 
 /// Parses a listed ID into the connection's home shard and its ID there.
-fn parse_id(id: &str) -> Option<(u16, SessionId)> {
+pub(super) fn parse_id(id: &str) -> Option<(u16, SessionId)> {
     let (slot, generation) = id.split_once('.')?;
     let (slot, generation): (u32, u32) = (slot.parse().ok()?, generation.parse().ok()?);
     let key = slab::Key { index: slot % (1 << SLOT_SHIFT), generation };
@@ -159,13 +159,6 @@ impl Session {
     /// [`Session::sessions`] does not return.
     pub fn channels(&self, connection: SessionId) -> Vec<ChannelReport> {
         self.local().channels(connection)
-    }
-
-    /// Like [`Self::close_connection`], for a connection whose home is any shard.
-    pub async fn close_any_connection(&mut self, id: &str) -> Result<bool, Refusal> {
-        self.local().shard.lock().engine.allow_all(self.local().id, Operation::Configure)?;
-        let home = parse_id(id).map(|(home, _)| home).filter(|home| self.shards().has(*home));
-        self.router.call_on(home.unwrap_or(self.here()), CloseConnection { id }).await?
     }
 
     /// Closes the connection whose ID is `id`, as the lists print it (`SLOT.GENERATION`). Returns
@@ -245,7 +238,7 @@ impl ShardSession {
     pub(crate) fn close_connection(&self, id: &str) -> Result<bool, Refusal> {
         let mut state = self.shard.lock_intact()?;
         state.engine.allow_all(self.id, Operation::Configure)?;
-        let Some(named) = parse_id(id).filter(|it| it.0 == self.here()) else { return Ok(false) };
+        let Some(named) = self.parse_own_connection_id(id) else { return Ok(false) };
         // The connection of a node's home can be listed under the ID that it has there.
         let linked = state.outboxes().into_iter().find(|it| it.origin() == Some(named));
         let connection =
@@ -354,7 +347,7 @@ impl ShardSession {
 /// Closes a connection whose home is a shard.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct CloseConnection<'a> {
-    id: &'a str,
+    pub(super) id: &'a str,
 }
 
 impl Call for CloseConnection<'_> {

@@ -14,7 +14,6 @@ use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use courant_engine::QueueRole;
-use courant_engine::partition::shard_of_seq;
 use courant_engine::{DeadLetters, Header, MessageId, MessageState, Name, Refusal, Value};
 use courant_wire::admin::{Find, FindBy, Found, FoundMessage, RESULT_BYTES_MAX};
 use memchr::memmem::Finder;
@@ -31,22 +30,10 @@ const STATES: &str = "ready, delayed, blocked, delivered, leaving, dead, retaine
 impl Session {
     /// Returns one page of a search.
     pub(super) async fn find(&mut self, find: &Find) -> Result<Found, Refused> {
-        let (only, bad) = (find.queue.as_deref(), "after is not the next value of a search");
         if find.state.as_ref().is_some_and(|it| !STATES.split(", ").any(|state| state == it)) {
             return Err(Refused::bad_option(format!("state must be one of {STATES}")));
         }
-        let start = format!("{}:0:", self.shards_to_search(only).iter().next().unwrap_or(0));
-        let mut parts = find.after.as_ref().unwrap_or(&start).splitn(3, ':');
-        let shard = parts.next().and_then(|it| it.parse().ok()).filter(|it| self.shards().has(*it));
-        let cursor = shard.zip(parts.next().and_then(|it| it.parse().ok())).zip(parts.next());
-        let ((shard, seq), queue) = cursor.ok_or_else(|| Refused::bad_option(bad))?;
-        let page =
-            self.router.call_on(shard, Scan { find: find.clone(), from: queue, seq }).await?;
-        let mut page = page.map_err(|it| Refused::about(it, only.unwrap_or_default()))?;
-        if page.next.is_none() && only.is_none() && self.shards().has(shard + 1) {
-            page.next = Some(format!("{}:0:", shard + 1));
-        }
-        Ok(page)
+        self.scan_next_shard(find).await
     }
 }
 
@@ -61,11 +48,6 @@ impl ShardSession {
         let Some(name) = only else { return Ok(engine.queues_with(self.id, seqs)) };
         let id = engine.queue_to_read(self.id, name)?;
         Ok(Vec::from_iter(engine.readable_queue(self.id, id).cloned()))
-    }
-
-    /// Returns true if this is an ID of this shard.
-    pub(super) fn has_assigned(&self, id: MessageId) -> bool {
-        id.shard == self.shard.number && shard_of_seq(id.seq) == self.here()
     }
 
     /// Like `browse_more`, but a queue that has been deleted meanwhile is empty.
@@ -123,9 +105,9 @@ impl ShardSession {
 /// Continues a search on one shard, after the message `seq` of the queue `from`.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Scan<'a> {
-    find: Find,
-    from: &'a str,
-    seq: u64,
+    pub(super) find: Find,
+    pub(super) from: &'a str,
+    pub(super) seq: u64,
 }
 
 impl Call for Scan<'_> {

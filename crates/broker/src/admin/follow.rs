@@ -4,10 +4,8 @@
 //! finds the message and adds it to the history again.
 
 use crate::admin::convert::{input, object};
-use crate::admin::merged::Merged;
 use crate::admin::moving::MoveMessages;
 use crate::clock::{EngineTime, Stopwatch};
-use crate::delivery::link::Repeats;
 use crate::error::Refused;
 use crate::message::dead_letter::QUEUE;
 use crate::message::destination::Destination;
@@ -149,26 +147,8 @@ impl Session {
         named: Option<&str>,
     ) -> Result<(MessageStatus, bool), Refused> {
         let only = ordinary_queue(named);
-        let shards = self.shards_to_search(only);
-        let mut repeats = Repeats::start();
-        let mut parts = self.router.gather_from(shards, Locate { id, only }.request()).await;
-        let has_changed = |it: &(u16, Result<_, _>)| matches!(it.1, Err(Refusal::LeaderChanged));
-        while parts.iter().any(has_changed) && repeats.try_again().await {
-            let changed = parts.extract_if(.., |it| has_changed(it)).map(|it| it.0).collect();
-            parts.extend(self.router.gather_from(changed, Locate { id, only }.request()).await);
-        }
-        if shards.has(self.here()) {
-            parts.push((self.here(), self.router.call_on(self.here(), Locate { id, only }).await));
-        }
+        let parts = self.ask_each(self.shards_to_search(only), Locate { id, only }).await?;
         let (mut all, mut published_ms, now) = (MessageStatus::default(), 0, self.now());
-        // The error of a silent shard would close the connection, which does not depend on it.
-        let mut answered = Merged::whole(());
-        for (shard, part) in &parts {
-            if let Err(cause @ (Refusal::NoLeader | Refusal::LeaderChanged)) = part {
-                answered.note(*shard, *cause);
-            }
-        }
-        answered.complete()?;
         for (shard, part) in parts {
             let (part, time_ms) =
                 part?.map_err(|it| Refused::about(it, only.unwrap_or_default()))?;
@@ -271,7 +251,7 @@ impl Session {
 /// Returns the copies and the events that one shard has of a message. The time is at most that
 /// of its publish, or 0 if that was not on this shard and in this run. That time, the events
 /// and `since` are in the shard's engine time.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Locate<'a> {
     id: MessageId,
     #[serde(borrow)]

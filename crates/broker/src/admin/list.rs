@@ -117,7 +117,7 @@ pub enum Item {
     /// A subscription.
     Subscription(SubscriptionReport),
     /// A session.
-    Session(#[serde(with = "crate::admin::merged::sent")] SessionReport),
+    Session(#[serde(with = "crate::admin::router::merged::sent")] SessionReport),
     /// A background operation.
     Worker(WorkerReport),
     /// A message. It cannot be serialized.

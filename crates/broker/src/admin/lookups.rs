@@ -1,6 +1,6 @@
 //! The lookups that concern one name, and therefore one shard.
 
-use crate::admin::routed::Routed;
+use crate::admin::router::lookups::Routed;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;

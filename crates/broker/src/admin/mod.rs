@@ -6,6 +6,7 @@
 //!
 //! In a sharded cluster, a request runs on the session's own shard, and each of its steps goes to
 //! the shard that owns the name. Error messages are therefore the same from every shard.
+//! `router/` has the steps that choose their shards, or need several.
 
 pub(crate) mod browse;
 pub(crate) mod catalog;
@@ -13,7 +14,6 @@ pub(crate) mod connections;
 pub mod convert;
 pub(crate) mod definition;
 pub(crate) mod explain;
-pub(crate) mod explain_components;
 mod explain_logins;
 pub(crate) mod explain_publishing;
 mod explain_push;
@@ -24,18 +24,16 @@ pub(crate) mod handlers;
 mod json_escapes;
 pub(crate) mod list;
 pub(crate) mod lookups;
-pub(crate) mod merged;
 pub(crate) mod metrics;
 pub(crate) mod moving;
 pub(crate) mod overview;
 pub(crate) mod purge;
 pub(crate) mod push;
-pub(crate) mod push_shards;
 pub(crate) mod redrive;
 pub(crate) mod request;
 pub(crate) mod rewind;
 pub(crate) mod route_preview;
-pub(crate) mod routed;
+pub(crate) mod router;
 
 pub use list::{Collection, Item, ListRequest, Page};
 pub use request::{AdminAnswer, AdminRequest, BindingRule, Resource};

@@ -10,12 +10,6 @@ use courant_storage::{Purpose, Urgency};
 use std::pin::pin;
 use std::sync::Arc;
 
-/// Returns true if a session cannot continue at the next leader.
-fn ends_with_term(engine: &Engine, outbox: &Outbox) -> bool {
-    !outbox.linked.get().is_some_and(|linked| linked.is_resumable)
-        || outbox.session().is_some_and(|id| engine.uses_memory_queue(id))
-}
-
 impl Broker {
     /// Stops deliveries from queues and waits up to `patience` for consumers to ack, nack or reject
     /// their messages. Exclusive queues stop last, because a job may be waiting for a reply.
@@ -47,36 +41,7 @@ impl Broker {
         self.drain_sessions(&is_drained, node.is_none(), true)
     }
 
-    /// Like [`Self::drain_step`], for the leader on the stopping node `own`. The consumers of that
-    /// node stay paused. It skips those of other nodes whose connections survive a leader change.
-    /// Without `pauses_all`, the remaining ones resume if they hold no job.
-    #[doc(hidden)]
-    pub fn drain_step_of_leader(&self, own: u64, pauses_all: bool) -> u64 {
-        let is_other = |engine: &Engine, it: &Outbox| {
-            ends_with_term(engine, it) && !it.carriers().contains(&own)
-        };
-        self.drain_sessions(&is_other, true, pauses_all) + self.drain_step(Some(own))
-    }
-
-    /// Returns true if the cluster has homes, and a leader change would repeat no job. Before it
-    /// counts the jobs, it pauses the consumers whose connections that change closes.
-    #[doc(hidden)]
-    pub fn prepare_hand_over(&self) -> bool {
-        let shard = &self.inner.shard;
-        let outboxes = shard.lock().outboxes();
-        // The clients of this broker may hold jobs on other shards, which it cannot count.
-        let is_client = |it: &Arc<Outbox>| it.linked.get().is_none() && it.client.source.is_some();
-        let has_unknown_jobs = shard.partition.get().is_some() && outboxes.iter().any(is_client);
-        if has_unknown_jobs || shard.lock().engine.homes().is_empty() {
-            return false;
-        }
-        // The first step also pauses HTTP claims. The second one omits those that have outlived
-        // their sessions, because the next leader honors them.
-        self.drain_sessions(&ends_with_term, true, true);
-        self.drain_sessions(&ends_with_term, false, true) == 0
-    }
-
-    fn drain_sessions(
+    pub(super) fn drain_sessions(
         &self,
         is_drained: &dyn Fn(&Engine, &Outbox) -> bool,
         drains_claims: bool,

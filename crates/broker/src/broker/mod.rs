@@ -5,9 +5,9 @@
 
 mod attach;
 mod close;
+mod cluster;
 pub mod copy;
 pub(crate) mod database;
-mod links;
 pub(crate) mod open;
 mod push;
 mod status;
@@ -63,7 +63,7 @@ struct Inner {
     jobs: Arc<Jobs>,
     budget: Arc<Budget>,
     persistent: Arc<Persistent>,
-    connections: links::Connections,
+    connections: cluster::Connections,
     /// In seconds since 1970, or 0 without a certificate.
     certificate_expiry_s: std::sync::atomic::AtomicU64,
     limits: Mutex<Limits>,

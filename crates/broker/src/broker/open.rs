@@ -249,7 +249,7 @@ impl Broker {
                 jobs,
                 budget,
                 persistent: Arc::new(persistent),
-                connections: super::links::Connections::default(),
+                connections: super::cluster::Connections::default(),
                 certificate_expiry_s: 0.into(),
                 limits,
                 options,

@@ -8,19 +8,18 @@
 //! | `courant-folder` | Checks that the store is still there, and retries failed reads |
 //! | `courant-sampler` | Samples all queues for the dashboard (`sample/`) |
 //! | `courant-ticks` | Checks deadlines and purges queues (`ticks.rs`) |
-//! | `courant-mover` | Moves dead letters (`mover.rs`), also to other shards (`crossing.rs`) |
+//! | `courant-mover` | Moves dead letters (`mover.rs`), also to other shards (`sharding/`) |
 //! | `courant-schedules` | Publishes scheduled messages (`schedule/`, through [`Jobs::spawn`]) |
 
 pub(crate) mod alarm_watch;
 pub(crate) mod compaction;
-pub(crate) mod crossing;
 pub(crate) mod forward;
 pub(crate) mod history;
 pub(crate) mod mover;
-pub(crate) mod parcel;
 pub(crate) mod redrive;
 pub(crate) mod report;
 pub(crate) mod sample;
+pub(crate) mod sharding;
 pub(crate) mod shutdown;
 mod ticks;
 pub(crate) mod waiting;

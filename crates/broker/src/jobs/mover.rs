@@ -5,9 +5,9 @@
 //! dead-letters it again. If the destination has no capacity, the message waits in its old queue.
 
 use crate::clock::Stopwatch;
-use crate::jobs::crossing::{Crossing, hash};
 use crate::jobs::forward::{Forwarding, Moved};
-use crate::jobs::parcel::may_pass;
+use crate::jobs::sharding::crossing::{Crossing, hash};
+use crate::jobs::sharding::parcel::may_pass;
 use crate::jobs::shutdown::Shutdown;
 use crate::jobs::waiting::{Group, PAUSE, Paused, Waiting};
 use crate::log::snapshot::fetch;
@@ -46,7 +46,7 @@ impl Warnings {
 pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
     let (mut waiting, mut tried) = (Waiting::default(), Stopwatch::start());
     let (mut is_behind, mut pause) = (true, PAUSE);
-    let mut crossing = shard.partition.get().cloned().map(Crossing::new);
+    let mut crossing = Crossing::of(shard);
     let mut warnings = Warnings::default();
     while !shutdown.park(pause) {
         is_behind = is_behind && shard.find_dead();

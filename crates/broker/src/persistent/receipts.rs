@@ -102,9 +102,7 @@ impl Receipts {
     /// result then replaces [`Self::publish`], [`Self::read`] and [`Self::clear`], and every
     /// earlier result for this ID stops working.
     pub async fn on_all_shards(&mut self) -> Result<Option<ShardReceipts>, Refusal> {
-        let partition = self.writer.session().local().shard.partition.get().cloned();
-        let Some(partition) = partition else { return Ok(None) };
-        ShardReceipts::open(partition, self.queue.clone()).await.map(Some)
+        ShardReceipts::of(self.writer.session().local(), &self.queue).await
     }
 }
 

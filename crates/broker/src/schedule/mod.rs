@@ -3,11 +3,11 @@
 //! Each run appends the message together with a record of the due time that it covers. Every due
 //! time therefore runs only once, even if the process crashes or the clock is set back a little.
 
-pub(crate) mod across;
 pub(crate) mod calendar;
 pub(crate) mod calls;
 mod correction;
 mod merge;
+pub(crate) mod sharding;
 pub(crate) mod thread;
 
 use crate::error::Refused;

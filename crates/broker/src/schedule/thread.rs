@@ -7,8 +7,8 @@ use super::correction::{self, Correction};
 use super::{Definition, LATE_MS, Missed, appended_ms, message_of, outgoing};
 use crate::clock::Stopwatch;
 use crate::jobs::shutdown::Shutdown;
-use crate::schedule::across::{Finished, Key, Runs};
 use crate::schedule::calendar::Calendar;
+use crate::schedule::sharding::{Finished, Key, Runs};
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
 use crate::session::local::transaction::{Run, With};
@@ -233,7 +233,7 @@ pub(crate) fn run(shard: &Shard, shutdown: &Shutdown, open_session: &OpenSession
         shard.lock().engine.schedules().map(|(space, name, _)| (space, name.clone())).collect();
     agenda.update(shard, all);
     let (mut pause, mut since_retry) = (Duration::ZERO, Stopwatch::start());
-    let mut runs = shard.partition.get().cloned().map(Runs::new);
+    let mut runs = Runs::of(shard);
     while !shutdown.park(pause) {
         while let Some(finished) = runs.as_mut().and_then(Runs::next_finished) {
             agenda.finish(shard, finished);

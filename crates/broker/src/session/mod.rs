@@ -60,9 +60,9 @@ impl Session {
         &'a mut self,
         call: C,
     ) -> Boxed<'a, Result<C::Reply, Refusal>> {
-        match self.router.shard_for(call.place()) {
-            shard if shard == self.here() => Box::pin(async move { Ok(call.run(self).await) }),
-            shard => self.router.send_call(shard, call.request()),
+        match self.router.remote_shard_for(call.place()) {
+            Some(shard) => self.router.send_call(shard, call.request()),
+            None => Box::pin(async move { Ok(call.run(self).await) }),
         }
     }
 

@@ -75,11 +75,14 @@ impl Call for SettleIn<'_> {
     }
 
     fn repeat(&self) -> Repeat {
-        match self.verdict.0 {
-            Verdict::Ack | Verdict::Reject | Verdict::Extend(_) => Repeat::RunAgain,
-            // The message may have been delivered again, and must not be taken from that consumer.
-            _ => Repeat::Fail,
-        }
+        let (verdict, _) = self.verdict;
+        let is_requeue = match verdict {
+            Verdict::Ack | Verdict::Reject | Verdict::Extend(_) => false,
+            Verdict::Nack | Verdict::NackFor(_) | Verdict::Snooze(_) => !verdict.is_reject(),
+        };
+        // Without its lease, a second nack could take a message from its next consumer.
+        let lacks_lease = self.messages.iter().any(|(_, lease)| lease.is_none());
+        if is_requeue && lacks_lease { Repeat::Fail } else { Repeat::RunAgain }
     }
 
     async fn run(self, session: &mut ShardSession) -> Self::Reply {

@@ -20,6 +20,7 @@ pub(crate) mod reader;
 pub(crate) mod rebuild;
 pub(crate) mod receiver;
 pub(crate) mod routing;
+mod sharding;
 pub(crate) mod state;
 pub(crate) mod tracer;
 pub(crate) mod transient;
@@ -412,8 +413,7 @@ impl Shard {
     pub(crate) fn set_limits(&self, limits: &Limits) {
         self.memory_bounds
             .set(limits.memory_per_connection_max_bytes, limits.memory_per_namespace_max_bytes);
-        let shards = self.partition.get().map_or(1, |it| it.layout.get().wanted.max(1));
-        self.pools.set_limit(limits.memory_max_bytes / u64::from(shards));
+        self.pools.set_limit(self.share_of(limits.memory_max_bytes));
         self.alarms.set_marks(limits.memory_max_bytes, limits.disk_free_min_bytes);
     }
 

@@ -47,7 +47,7 @@ impl Shard {
     /// Updates the authenticator's copy of the stored users, if this shard has them.
     pub(crate) fn load_users(&self) {
         // The other shards of a node get the copy from the node.
-        if self.users.node.get().is_some() && self.partition.get().is_some_and(|it| it.shard != 0) {
+        if self.users.node.get().is_some() && !self.stores_users() {
             return;
         }
         // A leader is about to get its node's users, and needs no second copy.
@@ -93,8 +93,7 @@ impl Shard {
         }
         let Some(outbox) = self.lock().outbox_of(session) else { return };
         let now = self.authenticator().directory().current(basis);
-        // Other nodes do not know the token, and keep the grants that its links were opened with.
-        let is_fixed = matches!(basis.origin, Origin::Jwt(_)) && self.partition.get().is_some();
+        let is_fixed = self.has_fixed_grants(basis);
         let Some((_, _, namespace)) = self.lock().engine.principal_of(session) else { return };
         let now = now.map(|now| now.of_client(&outbox.client().id));
         let refusal = match now.map(|now| now.in_namespace(namespace.as_str())) {

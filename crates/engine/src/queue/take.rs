@@ -108,7 +108,9 @@ impl Queue {
         self.ready.pass(Rank::new(has.priority, position));
         if self.has_turns() {
             self.take_turn(has.key, now_ms);
-            self.ready.confirm_holder(has.key, position);
+            if has.key != 0 {
+                self.ready.confirm_holder(has.key, position);
+            }
         } else if has.key != 0 {
             self.ready.hold_key(has.key, position);
         }

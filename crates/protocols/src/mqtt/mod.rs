@@ -79,9 +79,7 @@ struct MqttDoor {
 
 impl Adapter for MqttDoor {
     fn group_queue(&self, namespace: &str, filter: &str) -> Option<String> {
-        let is_on_shard_0 =
-            |name: &String| self.door.gate.broker.is_as_on_one_shard(namespace, name);
-        share::queue_of(filter).filter(is_on_shard_0).or_else(|| share::sharded_queue_of(filter))
+        share::queue_of(&self.door.gate.broker, namespace, filter)
     }
 
     fn leave_will(self: Arc<Self>, namespace: &str, left: LeftWill) {

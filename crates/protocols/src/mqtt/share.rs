@@ -1,7 +1,7 @@
 //! Shared subscriptions: `$share/GROUP/FILTER` and `$queue/NAME`.
 
 use courant::persistent::{MessageCopy, group_queue, group_settings, is_internal};
-use courant::{Name, Refusal, Subscribed, Tag};
+use courant::{Broker, Refusal, Subscribed, Tag};
 use courant_wire::mqtt::request::SHARE;
 
 use super::handler::Handler;
@@ -17,27 +17,11 @@ pub(super) fn split(text: &str) -> Option<(&str, &str)> {
 }
 
 /// Returns the queue of a `$share` subscription.
-pub(super) fn queue_of(text: &str) -> Option<String> {
+pub(super) fn queue_of(broker: &Broker, namespace: &str, text: &str) -> Option<String> {
     let (group, filter) = split(text)?;
     let (key, finds_more) = pattern(filter);
-    Some(group_queue(&String::from_utf8_lossy(&key), group, finds_more.then_some(filter)))
-}
-
-/// Like [`queue_of`], with several shards. A group has to be on shard 0 with the sessions of its
-/// members, so a name that could belong to another shard gets the prefix `mqtt/`.
-pub(super) fn sharded_queue_of(text: &str) -> Option<String> {
-    let name = queue_of(text)?;
-    let first = name.split('/').next().unwrap_or_default();
-    if is_internal(&name) || first.split('.').any(|level| matches!(level, "*" | "#")) {
-        return Some(name);
-    }
-    let (group, filter) = split(text)?;
-    let prefixed = format!("mqtt/{name}");
-    if Name::check(prefixed.as_bytes()).is_ok() {
-        return Some(prefixed);
-    }
-    // The prefix has made the name too long.
-    Some(format!("mqtt/{}", group_queue(filter, group, Some(filter))))
+    let usual = group_queue(&String::from_utf8_lossy(&key), group, finds_more.then_some(filter));
+    Some(broker.name_group_queue(namespace, usual, group, filter))
 }
 
 /// Returns true if a group must not deliver a topic that its binding matches. As in Mosquitto, a

@@ -6,25 +6,19 @@ use crate::source::SourceFile;
 
 const CHECKED: &[&str] = &["crates/broker/src/", "crates/protocols/src/"];
 
-/// The modules with these names place operations.
-const PLACING_MODULES: &[&str] = &["/router/", "/sharding/", "/cluster/", "/testing/"];
+/// The modules with these names place operations, in whichever layer they are.
+const PLACING_MODULES: &[&str] = &["router", "sharding", "cluster", "testing"];
 
-/// The other code that may ask, in the broker unless it names another crate.
+/// The other code that may ask.
 const PLACING_FILES: &[&str] = &[
-    // The answers, and their released wrappers.
-    "delivery/partition.rs",
-    "session/local/place.rs",
-    "session/about.rs",
-    "broker/links.rs",
-    // The parts of `sharding/` that have to be in another layer.
-    "jobs/parcel.rs",
-    "schedule/across.rs",
-    "admin/merged/",
-    "admin/routed.rs",
-    "admin/push_shards.rs",
-    "admin/handlers/at_leader.rs",
-    // A node's HTTP listener.
+    // The layout itself, and the links that it opens.
+    "broker/src/delivery/partition.rs",
+    "broker/src/delivery/link/",
+    // The released wrappers.
+    "broker/src/session/about.rs",
+    // A node's HTTP listener, and its exporters, which label each metric with its shard.
     "protocols/src/http/node",
+    "protocols/src/telemetry/",
 ];
 
 const QUESTIONS: &[&str] = &[
@@ -40,13 +34,17 @@ const QUESTIONS: &[&str] = &[
     "is_elsewhere",
     "is_any_elsewhere",
 ];
+/// Other ways to ask. Passing on `here()` or `shards()` is not a question, but comparing them is.
+const EXPRESSIONS: &[&str] = &[".partition.get()", ".partition()", ".shards()."];
+const COMPARISONS: &[&str] = &[" == ", " != ", ".has("];
 /// Other types have a method `owner` too, so it counts only after these receivers.
 const OWNER_OF: &[&str] = &["self", "session", "router", "partition", "layout"];
 
 pub(super) fn check(sources: &[SourceFile]) -> Vec<Finding> {
     let is_checked = |source: &&SourceFile| {
         CHECKED.iter().any(|it| source.path.starts_with(it))
-            && !PLACING_MODULES.iter().chain(PLACING_FILES).any(|it| source.path.contains(it))
+            && !source.path.split(['/', '.']).any(|it| PLACING_MODULES.contains(&it))
+            && !PLACING_FILES.iter().any(|it| source.path.contains(it))
             && !source.is_test
     };
     let mut findings = Vec::new();
@@ -71,7 +69,10 @@ fn question_in(text: &str) -> Option<&'static str> {
         text.split(&format!("{receiver}.owner(")).skip(1).any(|rest| !rest.starts_with(')'))
     };
     let owner = || OWNER_OF.iter().any(asks_owner).then_some("owner");
-    QUESTIONS.iter().copied().find(is_asked).or_else(owner)
+    let expression = || EXPRESSIONS.iter().copied().find(|it| text.contains(it));
+    let compares_here = text.contains(".here()") && COMPARISONS.iter().any(|it| text.contains(it));
+    let question = QUESTIONS.iter().copied().find(is_asked);
+    question.or_else(owner).or_else(expression).or(compares_here.then_some("here"))
 }
 
 #[cfg(test)]
@@ -90,5 +91,14 @@ mod tests {
         assert_eq!(lines("crates/broker/src/admin/a.rs", text), [2, 3]);
         assert!(lines("crates/broker/src/session/router/a.rs", text).is_empty());
         assert!(lines("crates/protocols/src/cluster/a.rs", text).is_empty());
+        assert!(lines("crates/broker/src/schedule/sharding.rs", text).is_empty());
+        assert_eq!(lines("crates/broker/src/delivery/live_router.rs", text), [2, 3]);
+    }
+
+    #[test]
+    fn comparing_a_shard_is_a_question_but_passing_it_on_is_not() {
+        let text = "fn f() {\n    g(s.here(), s.shards());\n    n == s.here();\n    \
+                    s.shards().len();\n    s.partition.get();\n}";
+        assert_eq!(lines("crates/broker/src/admin/a.rs", text), [3, 4, 5]);
     }
 }

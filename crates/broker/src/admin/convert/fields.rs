@@ -6,8 +6,8 @@
 use super::object;
 use crate::admin::connections::Listening;
 use crate::admin::list::Item;
-use crate::admin::merged::Entry;
 use crate::admin::overview::View;
+use crate::admin::router::merged::Entry;
 use courant_engine::{ExchangeKind, HeaderFilter, POLICIES, Policy, PolicyForm, PolicyValue};
 use courant_wire::admin::{
     Answer, Applied, Binding, Consumer, Exchange, Finding, Message, Overview, Page,

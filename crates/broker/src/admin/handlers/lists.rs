@@ -1,13 +1,13 @@
 //! Returns one page of a list.
 
-use super::{at_leader, objects};
+use super::{objects, router};
 use crate::admin::browse::PREVIEW_BYTES_MAX;
 use crate::admin::convert::fields::{self, Record};
 use crate::admin::convert::{input, object};
-use crate::admin::handlers::at_leader::ListFields;
-use crate::admin::handlers::at_leader::ShowFields;
+use crate::admin::handlers::router::ListFields;
+use crate::admin::handlers::router::ShowFields;
 use crate::admin::list::{self, Item, ListRequest};
-use crate::admin::merged::{Entry, EntryPage, Merged};
+use crate::admin::router::merged::{Entry, EntryPage, Merged};
 use crate::error::Refused;
 use crate::schedule::ScheduleReport;
 use crate::session::Session;
@@ -83,10 +83,8 @@ pub async fn list_fields(
     list: &List,
     part_bytes: usize,
 ) -> Result<Merged<Page<Record>>, Refused> {
-    if at_leader::is_for_leader(session, &Request::List(list.clone())) {
-        return session
-            .delegate(ListFields { list: &at_leader::to_json(list)?, part_bytes })
-            .await?;
+    if router::is_for_leader(session, &Request::List(list.clone())) {
+        return session.delegate(ListFields { list: &router::to_json(list)?, part_bytes }).await?;
     }
     let mut merged = fetch(session, list).await?;
     let EntryPage { entries, next } = std::mem::take(&mut merged.value);
@@ -105,7 +103,7 @@ pub async fn list_fields(
 
 /// Like [`list_fields`], for one queue or exchange. Its name is left out.
 pub async fn object_fields(session: &mut Session, target: &str) -> Result<Record, Refused> {
-    if at_leader::uses_leader(session, Runner::Leader) {
+    if router::uses_leader(session, Runner::Leader) {
         return session.delegate(ShowFields { target }).await?;
     }
     let shown = objects::show(session, input::resource(target, None)?).await;

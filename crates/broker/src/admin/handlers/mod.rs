@@ -4,7 +4,6 @@
 //! [`AdminRequest`](crate::AdminRequest) to the same handlers. A handler acts through the session,
 //! which gives it the user, the namespace and the links to other shards.
 
-pub(crate) mod at_leader;
 mod exchanges;
 mod frozen;
 pub(crate) mod lists;
@@ -14,6 +13,7 @@ mod objects;
 mod policies;
 mod pushes;
 mod queues;
+pub(crate) mod router;
 mod schedules;
 mod users;
 
@@ -80,8 +80,8 @@ impl Session {
 /// Hides the type of the future, so that other crates do not compile all handlers again.
 fn run<'a>(session: &'a mut Session, request: &'a Request) -> Boxed<'a, Result<Answer, Refused>> {
     Box::pin(async move {
-        if at_leader::is_for_leader(session, request) {
-            return at_leader::execute(session, request).await;
+        if router::is_for_leader(session, request) {
+            return router::execute(session, request).await;
         }
         match run_topology(session, request).await {
             Ok(answer) => Ok(answer),

@@ -3,8 +3,8 @@
 use super::queues;
 use crate::admin::convert::object;
 use crate::admin::list::Item;
-use crate::admin::merged::Entry;
 use crate::admin::request::Resource;
+use crate::admin::router::merged::Entry;
 use crate::error::Refused;
 use crate::session::Session;
 use courant_engine::{QueueCounts, Refusal, Topology};

@@ -39,7 +39,7 @@ pub struct SingleMessage<'a> {
 pub enum Attempt {
     /// The reply has to wait for the outcome's commit, or for that of `stored` if it is set.
     Done { outcome: Outcome, stored: Option<Ticket> },
-    /// The retained messages have reached their limit. Only other shards may have the message.
+    /// The retained messages have reached their limit. Other shards may already have the message.
     RetainedFull,
     /// Offer the same message again after a pause.
     Pause,

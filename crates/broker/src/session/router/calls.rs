@@ -62,6 +62,11 @@ impl Router {
         self.send_call(self.shard_for(call.place()), call.request())
     }
 
+    /// Returns the shard that a place stands for, unless that is the session's own.
+    pub(crate) fn remote_shard_for(&self, place: Place<'_>) -> Option<u16> {
+        Some(self.shard_for(place)).filter(|shard| *shard != self.local.here())
+    }
+
     /// Returns the shard that a place stands for.
     pub(crate) fn shard_for(&self, place: Place<'_>) -> u16 {
         match place {

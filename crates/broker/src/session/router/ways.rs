@@ -2,7 +2,7 @@
 
 use super::Router;
 use super::links::Links;
-use crate::jobs::parcel::owning_name;
+use crate::jobs::sharding::parcel::owning_name;
 use crate::session::local::publish::{DestinationId, Outgoing};
 use crate::session::local::route_cache::CachedRoute;
 use crate::session::local::way::{Owners, Way};

@@ -1,8 +1,8 @@
-//! Receives the dead letters and the moved messages of other shards (`jobs/crossing.rs`).
+//! Receives the dead letters and the moved messages of other shards (`jobs/sharding/crossing.rs`).
 
 use crate::jobs::forward::{Moved, Once};
 use crate::jobs::mover::requested_delay;
-use crate::jobs::parcel::{Arrival, Forwarded, destinations, is_unroutable, may_pass};
+use crate::jobs::sharding::parcel::{Arrival, Forwarded, destinations, is_unroutable, may_pass};
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use crate::shard::state::State;

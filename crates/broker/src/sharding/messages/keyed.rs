@@ -2,7 +2,7 @@
 //! until this shard has recorded it. Schedules and MQTT's `QoS` 2 use this.
 
 use crate::jobs::forward::hidden_key;
-use crate::jobs::parcel::{Address, Parcel, is_unroutable};
+use crate::jobs::sharding::parcel::{Address, Parcel, is_unroutable};
 use crate::message::confirm::ConfirmLevel;
 use crate::message::envelope;
 use crate::session::Session;

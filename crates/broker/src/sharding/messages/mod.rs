@@ -1,7 +1,7 @@
 //! Messages that go to other shards.
 //!
 //! - `split_commit.rs` commits a transaction on several shards.
-//! - `forwarded.rs` receives the dead letters that `jobs/crossing.rs` sends.
+//! - `forwarded.rs` receives the dead letters that `jobs/sharding/crossing.rs` sends.
 //! - `keyed.rs` sends a message that must not arrive twice, such as the run of a schedule.
 //! - `receipts.rs` publishes the rows of an outbox.
 

@@ -27,7 +27,9 @@ use tokio::task::JoinSet;
 
 use crate::delivery::link::Request;
 use crate::delivery::partition::Partition;
-use crate::jobs::parcel::{Address, BATCH_BYTES_MAX, CALL_TIME_MAX, Parcel, is_unroutable};
+use crate::jobs::sharding::parcel::{
+    Address, BATCH_BYTES_MAX, CALL_TIME_MAX, Parcel, is_unroutable,
+};
 use crate::message::confirm::ConfirmLevel;
 use crate::session::Session;
 use crate::session::local::publish::Outgoing;
@@ -106,7 +108,13 @@ async fn await_shard(partition: Partition, shard: u16, queue: String) {
 }
 
 impl ShardReceipts {
-    pub(crate) async fn open(partition: Partition, queue: String) -> Result<Self, Refusal> {
+    /// Opens the receipts in `queue` on all shards. Returns `None` if there is no other shard.
+    pub(crate) async fn of(session: &ShardSession, queue: &str) -> Result<Option<Self>, Refusal> {
+        let Some(partition) = session.shard.partition.get().cloned() else { return Ok(None) };
+        Self::open(partition, queue.to_owned()).await.map(Some)
+    }
+
+    async fn open(partition: Partition, queue: String) -> Result<Self, Refusal> {
         let open = |shard| call(&partition, shard, OpenReceipts { queue: &queue }.request());
         let opened = join_all((0..partition.count()).map(open)).await;
         let (mut tokens, mut stopped, mut dirty) = (Vec::new(), JoinSet::new(), ShardSet::NONE);

@@ -1,12 +1,10 @@
 //! The health checks about the whole broker. They require a login, but no permission.
 
-use std::sync::Arc;
-
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use courant::{Alarm, Client, Principal};
+use courant::Alarm;
 use serde_json::json;
 
 use super::Reply;
@@ -60,16 +58,7 @@ pub(super) fn alarm_result(is_poisoned: bool, alarms: impl Iterator<Item = Alarm
 
 /// Returns the alarms that are active on any shard.
 pub(super) async fn alarms_on(caller: &Caller) -> Result<Vec<Alarm>, Problem> {
-    let broker = &caller.connection.gate.broker;
-    if broker.partition().is_none() {
-        return Ok(broker.alarms().collect());
-    }
-    // Any user may know the alarms, but the counters require a permission.
-    let principal = Arc::new(Principal::unrestricted("health"));
-    let mut session = broker.internal_session("/", &principal, Client::default())?;
-    let stats = session.session().merged_stats().await?.complete()?;
-    let all = [(Alarm::Memory, stats.memory_alarm_since), (Alarm::Disk, stats.disk_alarm_since)];
-    Ok(all.into_iter().filter(|(_, since)| *since > 0).map(|(alarm, _)| alarm).collect())
+    Ok(caller.connection.gate.broker.alarms_of_all_shards().await?)
 }
 
 async fn certificate(caller: Caller, Path((within, unit)): Path<(u64, String)>) -> Reply {

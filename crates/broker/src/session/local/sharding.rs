@@ -49,6 +49,11 @@ impl ShardSession {
         !self.is_own(name)
     }
 
+    /// Returns true if this is an ID of this shard.
+    pub(crate) fn has_assigned(&self, id: courant_engine::MessageId) -> bool {
+        id.shard == self.shard.number && shard_of_seq(id.seq) == self.here()
+    }
+
     /// Returns true for a sequence number of a later shard, which exceeds all of this one's.
     pub(crate) fn is_beyond_shard(&self, seq: u64) -> bool {
         self.is_sharded() && shard_of_seq(seq) > self.here()

@@ -3,8 +3,8 @@
 //! A subscription is stored and runs on the shard that owns its name. It consumes a queue of
 //! another shard over a link, like any other client.
 
-use crate::admin::merged::{Merged, merge_by_name};
 use crate::admin::push::{PAGE_MAX, PushReply, PushRequest, failed, note_missing_queue};
+use crate::admin::router::merged::{Merged, merge_by_name};
 use crate::error::Refused;
 use crate::push::{PushReport, Secret};
 use crate::session::Session;
@@ -211,7 +211,7 @@ impl ShardSession {
     }
 
     /// Returns a subscription's queue if this shard can check it by itself.
-    pub(super) fn local_push_queue<'a>(&self, queue: Option<&'a str>) -> Option<&'a str> {
+    pub(in crate::admin) fn local_push_queue<'a>(&self, queue: Option<&'a str>) -> Option<&'a str> {
         queue.filter(|it| self.is_own(it))
     }
 

@@ -57,7 +57,7 @@ pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<SessionR
 
 #[cfg(test)]
 mod tests {
-    use crate::admin::merged::Entry;
+    use crate::admin::router::merged::Entry;
     use crate::delivery::link::{decode, encode};
     use serde_json::json;
 

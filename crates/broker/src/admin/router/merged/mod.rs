@@ -2,15 +2,14 @@
 //!
 //! `lists.rs` merges pages, and `figures.rs` adds up counters, overviews and histories. `entry.rs`
 //! has the items of a list with their details, and `sent.rs` the form in which shards exchange
-//! them. `position.rs` has the cursors, `usage.rs` joins connections with their links,
-//! `search.rs` looks for messages, and `calls.rs` defines the requests.
+//! them. `position.rs` has the cursors, `usage.rs` joins connections with their links, and
+//! `calls.rs` defines the requests.
 
 pub(crate) mod calls;
 mod entry;
 mod figures;
 mod lists;
 mod position;
-mod search;
 pub(crate) mod sent;
 mod usage;
 

@@ -14,7 +14,7 @@ use crate::clock::WallTime;
 use crate::delivery::link::{Hello, Link};
 use crate::delivery::partition::Partition;
 use crate::jobs::forward::{Forwarding, Moved};
-use crate::jobs::parcel::{
+use crate::jobs::sharding::parcel::{
     Arrival, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, CALL_TIME_MAX, Forwarded, Progress, may_pass,
 };
 use crate::jobs::waiting::PAUSE;
@@ -107,9 +107,10 @@ fn target_of(death: &Death) -> u64 {
 }
 
 impl Crossing {
-    pub(crate) fn new(partition: Partition) -> Self {
-        Self {
-            partition,
+    /// Returns `None` if there is no other shard.
+    pub(crate) fn of(shard: &Shard) -> Option<Self> {
+        Some(Self {
+            partition: shard.partition.get()?.clone(),
             sources: HashMap::new(),
             last_number: 0,
             lanes: HashMap::new(),
@@ -117,7 +118,7 @@ impl Crossing {
             blocked: HashMap::new(),
             calls: JoinSet::new(),
             replies: Arc::default(),
-        }
+        })
     }
 
     pub(crate) fn is_busy(&self) -> bool {

@@ -3,7 +3,7 @@
 use super::lists::{list_fields, object_fields};
 use crate::admin::convert;
 use crate::admin::convert::fields::Record;
-use crate::admin::merged::Merged;
+use crate::admin::router::merged::Merged;
 use crate::delivery::link::Repeats;
 use crate::error::Refused;
 use crate::session::Session;

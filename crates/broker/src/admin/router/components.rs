@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 impl ShardSession {
     /// Returns the notes of a component with this name, and those about such a destination. The
     /// caller has checked the permission for the name.
-    pub(super) async fn explain_components(&self, name: &str) -> Vec<Finding> {
+    pub(in crate::admin) async fn explain_components(&self, name: &str) -> Vec<Finding> {
         self.component_notes(name).await.unwrap_or_else(|_| {
             let sentence = "Shard 0 did not respond, so the state of outbox relays is unknown.";
             vec![Finding::new(sentence, "courant cluster status")]
@@ -19,7 +19,10 @@ impl ShardSession {
     }
 
     /// Like [`Self::explain_components`], but fails if shard 0 does not respond.
-    pub(super) async fn component_notes(&self, name: &str) -> Result<Vec<Finding>, Refusal> {
+    pub(in crate::admin) async fn component_notes(
+        &self,
+        name: &str,
+    ) -> Result<Vec<Finding>, Refusal> {
         let Some(partition) = self.shard.partition.get().filter(|it| it.shard != 0) else {
             return Ok(self.local_component_notes(name));
         };
@@ -28,7 +31,7 @@ impl ShardSession {
         Box::pin(partition.call(0, namespace.as_str(), ReadComponentNotes { name }.request())).await
     }
 
-    pub(super) fn local_component_notes(&self, name: &str) -> Vec<Finding> {
+    pub(in crate::admin) fn local_component_notes(&self, name: &str) -> Vec<Finding> {
         let Ok(namespace) = self.namespace_name() else { return Vec::new() };
         let notes = self.shard.components.notes(namespace.as_str(), name);
         notes.into_iter().map(|sentence| Finding::new(sentence, "")).collect()

@@ -3,8 +3,8 @@
 use super::Merged;
 use crate::admin::connections::{ChannelReport, Listening};
 use crate::admin::list::{Item, Page};
-use crate::admin::merged::calls::ReadQueueEntries;
 use crate::admin::overview::View;
+use crate::admin::router::merged::calls::ReadQueueEntries;
 use crate::error::Refused;
 use crate::jobs::sample::Rates;
 use crate::session::Session;

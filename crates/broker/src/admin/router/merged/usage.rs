@@ -5,7 +5,7 @@ use super::entry::{Entry, EntryPage};
 use crate::admin::connections::listed_id;
 use crate::admin::connections::{ChannelReport, Listening, SessionReport};
 use crate::admin::list::Item;
-use crate::admin::merged::calls::ReadLinkUsage;
+use crate::admin::router::merged::calls::ReadLinkUsage;
 use crate::session::Session;
 use crate::session::call::Call as _;
 use crate::session::local::ShardSession;

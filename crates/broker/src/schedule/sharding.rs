@@ -5,7 +5,7 @@
 
 use crate::delivery::partition::Partition;
 use crate::error::Refused;
-use crate::jobs::parcel::{Address, CALL_TIME_MAX, is_unroutable, owner_of};
+use crate::jobs::sharding::parcel::{Address, CALL_TIME_MAX, is_unroutable, owner_of};
 use crate::message::destination::{Destination, Target};
 use crate::platform::threads;
 use crate::schedule::{Definition, message_of, outgoing};
@@ -14,6 +14,7 @@ use crate::session::call::{Call, Place, Repeat};
 use crate::session::embedded::EmbeddedSession;
 use crate::session::local::ShardSession;
 use crate::session::local::transaction::{Run, With};
+use crate::shard::Shard;
 use crate::sharding::messages::keyed::Sent;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::{Name, NamespaceId, Publish, Refusal};
@@ -179,9 +180,15 @@ pub(crate) struct Runs {
 }
 
 impl Runs {
-    pub(crate) fn new(partition: Partition) -> Self {
-        let (running, turns) = (HashSet::new(), HashMap::new());
-        Self { partition, running, turns, tasks: JoinSet::new(), finished: Arc::default() }
+    /// Returns `None` if there is no other shard.
+    pub(crate) fn of(shard: &Shard) -> Option<Self> {
+        Some(Self {
+            partition: shard.partition.get()?.clone(),
+            running: HashSet::new(),
+            turns: HashMap::new(),
+            tasks: JoinSet::new(),
+            finished: Arc::default(),
+        })
     }
 
     pub(crate) fn has(&self, key: &Key) -> bool {
