@@ -103,7 +103,7 @@ impl Room {
         is_opening: bool,
     ) -> Result<(), NoRoom> {
         let (bytes, limit) = match purpose {
-            Purpose::Messages { .. } if self.could_fill_last_segment(pending) => {
+            Purpose::Messages { bytes } if self.could_fill_last_segment(pending, bytes) => {
                 return Err(NoRoom::ForNow);
             }
             Purpose::Messages { bytes } => (bytes as u64, &self.messages_bytes),
@@ -123,9 +123,11 @@ impl Room {
         Err(if !is_full && alone <= limit { NoRoom::ForNow } else { NoRoom::OfDisk })
     }
 
-    /// Returns true if the next segment may be the last, and `pending` is a large part of one.
-    fn could_fill_last_segment(&self, pending: usize) -> bool {
-        self.lacks_segments(2) && pending as u64 > self.segment_bytes / 8
+    /// Returns true if the next segment may be the last, and more `bytes` would make the pending
+    /// ones a large part of it. A single append is always admitted.
+    fn could_fill_last_segment(&self, pending: usize, bytes: usize) -> bool {
+        let total = pending.saturating_add(bytes) as u64;
+        self.lacks_segments(2) && pending > 0 && total > self.segment_bytes / 8
     }
 
     fn lacks_segments(&self, count: u64) -> bool {
@@ -325,7 +327,9 @@ mod tests {
         assert_eq!(room.check(messages(100), 2 << 20, false), Ok(()));
         note_free(7 << 20);
         assert_eq!(room.check(messages(100), 2 << 20, false), Err(NoRoom::ForNow));
-        assert_eq!(room.check(messages(100), 512 << 10, false), Ok(()));
+        assert_eq!(room.check(messages(100), 500 << 10, false), Ok(()));
+        assert_eq!(room.check(messages(1 << 20), 100, false), Err(NoRoom::ForNow));
+        assert_eq!(room.check(messages(1 << 20), 0, false), Ok(()));
         assert_eq!(room.check(Purpose::Upkeep, 2 << 20, false), Ok(()));
     }
 

@@ -33,7 +33,7 @@ impl Session {
         if find.state.as_ref().is_some_and(|it| !STATES.split(", ").any(|state| state == it)) {
             return Err(Refused::bad_option(format!("state must be one of {STATES}")));
         }
-        self.scan_next_shard(find).await
+        self.scan_page(find).await
     }
 }
 

@@ -33,24 +33,24 @@ impl Broker {
     }
 
     /// Returns the name of an MQTT group's queue, which has to be on shard 0 with the sessions of
-    /// its members. A `usual` name that could belong to another shard gets the prefix `mqtt/`.
+    /// its members. A name that could belong to another shard gets the prefix `mqtt/`.
     #[doc(hidden)]
     pub fn name_group_queue(
         &self,
         namespace: &str,
-        usual: String,
+        name: String,
         group: &str,
         filter: &str,
     ) -> String {
         let layout = self.inner.shard.partition.get().map(|it| it.layout.get());
-        let first_part = usual.split('/').next().unwrap_or_default();
-        if layout.is_none_or(|it| it.first_count == 1 && it.owner(namespace, &usual) == 0)
-            || is_internal(&usual)
+        let first_part = name.split('/').next().unwrap_or_default();
+        if layout.is_none_or(|it| it.first_count == 1 && it.owner(namespace, &name) == 0)
+            || is_internal(&name)
             || first_part.split('.').any(|level| matches!(level, "*" | "#"))
         {
-            return usual;
+            return name;
         }
-        let prefixed = format!("mqtt/{usual}");
+        let prefixed = format!("mqtt/{name}");
         if Name::check(prefixed.as_bytes()).is_ok() {
             return prefixed;
         }

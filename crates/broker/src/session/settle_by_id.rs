@@ -81,7 +81,7 @@ impl Call for SettleIn<'_> {
             Verdict::Nack | Verdict::NackFor(_) | Verdict::Snooze(_) => !verdict.is_reject(),
         };
         // Without its lease, a second nack could take a message from its next consumer.
-        let lacks_lease = self.messages.iter().any(|(_, lease)| lease.is_none());
+        let lacks_lease = self.messages.iter().any(|it| matches!(it.1, None | Some(Lease::NONE)));
         if is_requeue && lacks_lease { Repeat::Fail } else { Repeat::RunAgain }
     }
 

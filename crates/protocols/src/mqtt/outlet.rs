@@ -194,10 +194,7 @@ impl MqttOutlet {
         (topic, own): (&str, &MqttExtension<'_>),
     ) -> Option<Plan> {
         let handle = Handle { seq: message.id.seq, lease: message.lease };
-        let qos = if message.is_transient { 0 } else { own.qos() };
-        // At `QoS` 0, a job would be acked before its worker has received it.
-        let is_job = || state.shared.get(&tag).is_some_and(|(filter, _)| filter.starts_with(QUEUE));
-        let qos = if qos == 0 && tag != OWN && is_job() { 1 } else { qos };
+        let qos = published_qos(state, tag, message, own);
         let published = (qos, own.has(MqttExtension::RETAIN));
         let (mut plan, mut is_wanted) = (Plan::default(), false);
         let (mut is_withheld, mut is_matched) = (false, tag != OWN);
@@ -298,6 +295,14 @@ impl MqttOutlet {
             packet.write(&mut self.sending.out);
         }
     }
+}
+
+/// Returns the highest `QoS` at which a message is delivered.
+fn published_qos(state: &State, tag: Tag, message: &Message<'_>, own: &MqttExtension<'_>) -> u8 {
+    let qos = if message.is_transient { 0 } else { own.qos() };
+    // At `QoS` 0, a job would be acked before its worker has received it.
+    let is_job = || state.shared.get(&tag).is_some_and(|(filter, _)| filter.starts_with(QUEUE));
+    if qos == 0 && tag != OWN && is_job() { 1 } else { qos }
 }
 
 /// Continues a delivery that has been started before. Returns `None` if nothing has to be sent.

@@ -8,6 +8,7 @@ use courant_wire::mqtt::{PacketKind, Read, packet};
 use super::RECONNECT_MS;
 use super::socket::{Lost, Socket, check_patience};
 use crate::host::{now_ms, sleep_ms};
+use crate::rules::Rule;
 use crate::trace;
 use crate::world::World;
 
@@ -271,7 +272,9 @@ impl MqttClient {
             format_args!("< PUBLISH {body} as packet {id}, duplicate {is_duplicate}"),
         );
         if let Some(unacked) = &mut self.unacked {
-            unacked.insert(body.clone(), id);
+            if unacked.insert(body.clone(), id).is_some_and(|earlier| earlier != id) {
+                trace::fail(Rule::Safety, &format!("{body} is resent with another packet ID"));
+            }
         } else if qos > 0 {
             self.send(if qos == 1 { 0x40 } else { 0x50 }, &id.to_be_bytes());
         }

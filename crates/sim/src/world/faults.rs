@@ -130,21 +130,27 @@ impl Fault {
     }
 }
 
-/// A fault of at least this length lasts until [`World::heal`], which must come before its end.
+/// A fault of at least this length lasts until it is healed, which must come before its end.
 pub(crate) const UNTIL_HEALED_MS: u64 = 120_000;
 
 impl World {
-    /// Ends the faults that last until they are healed.
-    pub(crate) fn heal(&self) {
-        self.healing.notify_waiters();
-    }
-
     /// Waits for the end of a fault.
     async fn outlast(&self, lasts_ms: u64) {
         if lasts_ms < UNTIL_HEALED_MS {
-            sleep_ms(lasts_ms).await;
-        } else if timeout(Duration::from_millis(lasts_ms), self.healing.notified()).await.is_err() {
+            return sleep_ms(lasts_ms).await;
+        }
+        let mut is_healing = self.is_healing.subscribe();
+        if timeout(Duration::from_millis(lasts_ms), is_healing.wait_for(|it| *it)).await.is_err() {
             trace::fail(Rule::Liveness, "the scenario is stuck during a fault");
+        }
+    }
+
+    /// Makes a node the leader of a shard, and waits until the cluster serves clients.
+    pub(crate) async fn lead(&self, shard: u16, node: usize) {
+        while self.leader(shard).is_none_or(|(leader, _)| leader.index != node) {
+            self.group(shard).state.lock().depose(0, Some(node));
+            sleep_ms(LEASE_MS).await;
+            self.recover().await;
         }
     }
 

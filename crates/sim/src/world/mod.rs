@@ -21,7 +21,7 @@ use std::time::Duration;
 use courant::cluster::Tunnel;
 use courant::{Broker, Options};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 use crate::host::{Jitter, Process, below, sleep_ms};
 use crate::rules::{PATIENCE_MS, Rule};
@@ -64,7 +64,7 @@ pub(crate) struct World {
     /// The number of faults that stop the consumers of output queues, so that those fill up.
     pub(crate) stalled_consumers: watch::Sender<u32>,
     /// Ends the faults that have no fixed duration.
-    healing: Notify,
+    pub(crate) is_healing: watch::Sender<bool>,
 }
 
 impl World {
@@ -83,7 +83,7 @@ impl World {
             connections: Default::default(),
             incidents: Incidents::default(),
             stalled_consumers: watch::Sender::new(0),
-            healing: Notify::new(),
+            is_healing: watch::Sender::new(false),
         };
         let world: &'static Self = Box::leak(Box::new(world));
         for (index, server) in world.servers.iter().enumerate() {

@@ -11,9 +11,8 @@ const PLACING_MODULES: &[&str] = &["router", "sharding", "cluster", "testing"];
 
 /// The other code that may ask.
 const PLACING_FILES: &[&str] = &[
-    // The layout itself, and the links that it opens.
+    // The layout itself.
     "broker/src/delivery/partition.rs",
-    "broker/src/delivery/link/",
     // The released wrappers.
     "broker/src/session/about.rs",
     // A node's HTTP listener, and its exporters, which label each metric with its shard.

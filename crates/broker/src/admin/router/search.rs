@@ -23,10 +23,7 @@ impl Session {
 
     /// Returns one page of a search from the shard of its cursor. After that shard's last page, the
     /// cursor leads to the next shard.
-    pub(in crate::admin) async fn scan_next_shard(
-        &mut self,
-        find: &Find,
-    ) -> Result<Found, Refused> {
+    pub(in crate::admin) async fn scan_page(&mut self, find: &Find) -> Result<Found, Refused> {
         let only = find.queue.as_deref();
         let bad = "after is not the next value of a search";
         let start = format!("{}:0:", self.shards_to_search(only).iter().next().unwrap_or(0));

@@ -60,6 +60,21 @@ fn its_own_qos_0_deliveries_make_room() {
 }
 
 #[test]
+fn its_own_acks_make_room() {
+    let site = Site::start("");
+    site.declare("DECLARE queue:q max_length:3 overflow:block");
+    let mut client = site.mqtt(ADMIN, "p", 0);
+    client.subscribe("$queue/q", 1).unwrap();
+    let publish = |number| packet(0x30, &[&text("$queue/q"), &[0, b'a' + number]]);
+    client.send(&(0..20).flat_map(publish).collect::<Vec<_>>()).unwrap();
+    for number in 0..20 {
+        let job = client.message().unwrap();
+        assert_eq!(job.payload.as_bytes(), [b'a' + number]);
+        client.answer(PacketKind::PubAck, job.id).unwrap();
+    }
+}
+
+#[test]
 fn qos_2_handshakes_continue_in_both_directions() {
     for (expiry_s, retain) in EXPIRIES_S.into_iter().flat_map(|it| [(it, 0), (it, 1)]) {
         let site = start();

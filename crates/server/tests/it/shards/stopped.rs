@@ -11,6 +11,10 @@ use courant_e2e::cluster::{Cluster, WITHIN, poll};
 use courant_wire::amqp::MethodId;
 use courant_wire::amqp::method::id;
 
+/// Flags of a declaration.
+const DURABLE: u8 = 2;
+const EXCLUSIVE: u8 = 4;
+
 /// Returns the leader of shard 0, and two other nodes without which only shard 1 has no majority.
 pub(super) fn choose_nodes(cluster: &mut Cluster) -> (usize, Vec<usize>) {
     let node = cluster.leader_of(0);
@@ -21,7 +25,6 @@ pub(super) fn choose_nodes(cluster: &mut Cluster) -> (usize, Vec<usize>) {
 }
 
 fn declare_exchange(client: &mut Amqp, name: &str) {
-    const DURABLE: u8 = 2;
     let reply = client.call(1, MethodId(40, 10), |it| {
         it.u16(0).short(name.as_bytes()).short(b"direct").u8(DURABLE).table(|_| {})
     });
@@ -45,7 +48,7 @@ fn clients_and_the_outbox_continue_on_the_other_shards() {
     });
     let exchange = cluster.name_on("x", 1);
     declare_exchange(&mut idle, &exchange);
-    owner.declare(&cluster.name_on("exclusive", 1), 4, |_| {}).unwrap();
+    owner.declare(&cluster.name_on("exclusive", 1), EXCLUSIVE, |_| {}).unwrap();
 
     for index in lost {
         cluster[index].kill();

@@ -8,7 +8,7 @@
 //! | `DISCONNECT [SECONDS]` | Disconnects, with a new session expiry if that is given |
 //! | `VANISH` | Closes the connection without a word |
 //! | `RECEIVE_MAX COUNT` | Sets the Receive Maximum of the next connections |
-//! | `HOLD`, `ACK BODY` | After `HOLD`, messages show their `packet:ID` and need an `ACK` |
+//! | `HOLD`, `ACK BODY` | After `HOLD`, a message needs an `ACK`, and must keep its packet ID |
 
 use std::collections::BTreeMap;
 
@@ -59,9 +59,6 @@ pub(super) async fn request(client: &mut MqttClient, command: &str) -> Result<&'
 /// Returns the next message if it has arrived, or `lost` if the connection has ended.
 pub(super) fn try_receive(client: &mut MqttClient) -> Option<String> {
     while client.listen().now_or_never() == Some(Ok(())) {}
-    let message = client.inbox.pop_front().map(|Message { body, .. }| {
-        let id = client.unacked.as_ref().and_then(|it| it.get(&body));
-        format!("MSG {body}{}", id.map(|id| format!(" packet:{id}")).unwrap_or_default())
-    });
+    let message = client.inbox.pop_front().map(|it| format!("MSG {}", it.body));
     message.or_else(|| (!client.is_connected()).then(|| "lost".to_owned()))
 }

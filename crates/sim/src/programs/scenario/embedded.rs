@@ -64,6 +64,13 @@ async fn run(session: &mut Session, words: &[&str]) -> Result<String, Refused> {
             results.into_iter().collect::<Result<(), _>>()?;
             session.sync_settles().await?;
         }
+        ["nack_claim", queue] => {
+            let claimed = session.receive(queue, 1, Duration::ZERO, None).await?;
+            let claims: Vec<_> =
+                claimed.iter().map(|it| (it.id, it.message().map(|it| it.lease))).collect();
+            let results = session.settle_in(queue, &claims, Verdict::Nack).await?;
+            return Ok(results.iter().filter(|it| it.is_ok()).count().to_string());
+        }
         ["acknowledge_up_to", queue, message] => {
             session.acknowledge_up_to(queue, id(message)?).await?;
             session.sync_settles().await?;

@@ -12,12 +12,12 @@
 //! | `a retries COMMAND < WORDS` | The same, with a new connection for each attempt |
 //! | `a > VANISH` | It closes its connection without a word |
 //! | `a < WORDS` | The next delivery or notice must match. `nothing` means that none arrives |
-//! | `a < lost` | Its connection must end |
 //! | `within 4000` | The next step must take at most this many milliseconds |
 //! | `sleep 1000` | Waits for this many milliseconds |
+//! | `node 2 leads shard 1` | Moves a leader, which the seed otherwise selects |
 //! | `fault Crash 1 500` | A fault starts at a node and lasts this many milliseconds |
 //! | `fault Transfer 0 1 within 40` | The same, at a time in the next 40 ms that the seed selects |
-//! | `fault Crash 1` | The fault lasts until `heal` |
+//! | `fault Crash 1` | The fault lasts until `heal` or `interrupt` |
 //! | `fault StoppedShard shard 1` | The same, for a shard or its leader |
 //! | `fault leader` | Shard 0 soon loses its leader, in a way that the seed selects |
 //! | `interrupt purge_at RunAgain` | The leader changes in the next call with this name |
@@ -65,6 +65,7 @@ enum Step {
     Receive { by: String, expected: String },
     Fault { kind: FaultKind, server: usize, lasts_ms: u64, within_ms: u64 },
     ShardFault(FaultKind, u16),
+    Lead { node: usize, shard: u16 },
     ChangeLeader,
     Interrupt(String),
     Heal,
@@ -120,6 +121,9 @@ impl Step {
             ["interrupt", name, _] => Self::Interrupt(name.to_owned()),
             [by, "uses", "embedded", server] => Self::AddEmbedded(by.to_owned(), node(server)?),
             [by, "uses", "mqtt", server] => Self::AddDevice(by.to_owned(), node(server)?),
+            ["node", number, "leads", "shard", shard] => {
+                Self::Lead { node: node(number)?, shard: shard.parse()? }
+            }
             ["within", ms] => Self::Within(ms.parse()?),
             ["sleep", ms] => Self::Sleep(ms.parse()?),
             ["fault", kind, "shard", shard] => {
@@ -159,7 +163,7 @@ impl Step {
             [by, "<", _, ..] => Self::Receive { by: client(by)?, expected: words[2..].join(" ") },
             _ => bail!(
                 "a line must have connects, uses, >, repeats, retries or <, or start with shards, \
-                 fault, interrupt, heal, within or sleep"
+                 node, fault, interrupt, heal, within or sleep"
             ),
         })
     }
@@ -233,8 +237,7 @@ impl Conversation {
             return device::try_receive(device);
         }
         let Some(delivery) = self.client(by).try_receive() else {
-            let client = self.client(by);
-            return client.notices.pop_front().or(client.is_lost.then(|| "lost".to_owned()));
+            return self.client(by).notices.pop_front();
         };
         self.keep_handle(by, &delivery);
         let flag = if delivery.is_flagged { " redelivered" } else { "" };
@@ -289,8 +292,9 @@ impl Conversation {
     }
 
     async fn heal(&mut self) {
-        self.world.heal();
+        self.world.is_healing.send_replace(true);
         futures_util::future::join_all(self.faults.drain(..)).await;
+        self.world.is_healing.send_replace(false);
     }
 }
 
@@ -326,6 +330,7 @@ pub(super) async fn run(stage: &Stage, script: &Script) {
                 talk.strike(Fault { shard, ..Fault::now(kind, lasts_ms) });
                 sleep_ms(1).await;
             }
+            &Step::Lead { node, shard } => talk.world.lead(shard, node).await,
             Step::ChangeLeader => {
                 let kind = FaultKind::LEADER_CHANGES[usize::try_from(below(4)).unwrap_or(0)];
                 talk.strike(Fault { after_chunks: below(8), ..Fault::now(kind, 1 + below(200)) });

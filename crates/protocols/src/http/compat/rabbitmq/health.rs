@@ -39,10 +39,11 @@ async fn is_alive(caller: Caller, Path(vhost): Path<String>) -> Reply {
 }
 
 async fn alarms(caller: Caller) -> Response {
-    let is_poisoned = caller.connection.gate.broker.is_poisoned();
-    match alarms_on(&caller).await {
+    let broker = &caller.connection.gate.broker;
+    let is_poisoned = broker.is_poisoned();
+    match broker.alarms_of_all_shards().await {
         Ok(on) => alarm_result(is_poisoned, on.into_iter()),
-        Err(problem) => result(Some(problem.detail)),
+        Err(error) => result(Some(Problem::from(error).detail)),
     }
 }
 
@@ -54,11 +55,6 @@ pub(super) fn alarm_result(is_poisoned: bool, alarms: impl Iterator<Item = Alarm
     on.sort_unstable();
     on.dedup();
     result((!on.is_empty()).then(|| format!("resource alarms in effect: {}", on.join(", "))))
-}
-
-/// Returns the alarms that are active on any shard.
-pub(super) async fn alarms_on(caller: &Caller) -> Result<Vec<Alarm>, Problem> {
-    Ok(caller.connection.gate.broker.alarms_of_all_shards().await?)
 }
 
 async fn certificate(caller: Caller, Path((within, unit)): Path<(u64, String)>) -> Reply {

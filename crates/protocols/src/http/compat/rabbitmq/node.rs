@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::listing::{Listing, Scope, merge};
 use super::members::{Members, STANDALONE, name_of};
 use super::queues::Totals;
-use super::{ADDRESSED_NODE, Answer, Listener, Reply, VERSION, connections, exchanges, health};
+use super::{ADDRESSED_NODE, Answer, Listener, Reply, VERSION, connections, exchanges};
 use crate::http::caller::Caller;
 use crate::http::input::Path;
 use crate::http::problem::{Problem, not_found};
@@ -112,7 +112,7 @@ async fn figures(caller: &Caller) -> Result<Option<Value>, Problem> {
 async fn render(caller: &Caller, members: &Members) -> Result<Vec<Value>, Problem> {
     let broker = &caller.connection.gate.broker;
     // The list matters most while a shard is down, so it does not fail with that shard.
-    let (alarms, figures) = match health::alarms_on(caller).await {
+    let (alarms, figures) = match broker.alarms_of_all_shards().await {
         Ok(alarms) => (alarms, figures(caller).await?),
         Err(_) => (broker.alarms().collect(), None),
     };
