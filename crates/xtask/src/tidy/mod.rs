@@ -16,7 +16,9 @@ mod terms;
 
 pub(crate) use lines::count;
 
+use std::panic::resume_unwind;
 use std::path::Path;
+use std::thread::ScopedJoinHandle;
 
 use anyhow::{Context, Result, bail};
 
@@ -84,30 +86,42 @@ impl Tree {
     /// Reads the tree; a Rust file that does not parse is a finding, not an error.
     fn read(root: &Path) -> Result<(Self, Vec<Finding>)> {
         let files = workspace::files(root)?;
-        let (mut sources, mut documents) = (Vec::new(), Vec::new());
-        let mut findings = Vec::new();
-        for file in &files {
-            let is_source = has_extension(&file.path, "rs");
-            if !is_source && !has_extension(&file.path, "md") {
-                continue;
-            }
-            let text = std::fs::read_to_string(root.join(&file.path))
-                .with_context(|| format!("cannot read {}", file.path))?;
-            if !is_source {
-                documents.push((file.path.clone(), text));
-                continue;
-            }
-            match SourceFile::parse(&file.path, &text) {
+        let read_all = |extension| -> Result<Vec<_>> {
+            let read = |file: &TreeFile| {
+                let text = std::fs::read_to_string(root.join(&file.path));
+                Ok((file.path.clone(), text.with_context(|| format!("cannot read {}", file.path))?))
+            };
+            files.iter().filter(|it| has_extension(&it.path, extension)).map(read).collect()
+        };
+        let (texts, documents) = (read_all("rs")?, read_all("md")?);
+        let (mut sources, mut findings) = (Vec::new(), Vec::new());
+        for ((path, _), parsed) in texts.iter().zip(parse_in_parallel(&texts)) {
+            match parsed {
                 Ok(source) => sources.push(source),
                 Err(error) => {
                     let message = format!("{error:#}: repair it first");
-                    findings.push(Finding::new("parse", &file.path, 1, message));
+                    findings.push(Finding::new("parse", path, 1, message));
                 }
             }
         }
         let manifests = workspace::manifests(root)?;
         Ok((Self { files, manifests, sources, documents }, findings))
     }
+}
+
+/// Parses each `(path, text)`, and returns the results in the same order.
+fn parse_in_parallel(files: &[(String, String)]) -> Vec<Result<SourceFile>> {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let parse = |part: &[(String, String)]| -> Vec<_> {
+        part.iter().map(|(path, text)| SourceFile::parse(path, text)).collect()
+    };
+    std::thread::scope(|scope| {
+        let parts = files.chunks(files.len() / threads + 1);
+        let running: Vec<_> = parts.map(|part| scope.spawn(move || parse(part))).collect();
+        let join =
+            |it: ScopedJoinHandle<'_, Vec<_>>| it.join().unwrap_or_else(|it| resume_unwind(it));
+        running.into_iter().flat_map(join).collect()
+    })
 }
 
 fn has_extension(path: &str, extension: &str) -> bool {

@@ -157,45 +157,44 @@ impl Queue {
         assert!(self.messages.insert(seq, message).is_none(), "the number {seq} came twice");
     }
 
-    /// The number of the message that a consumer gets next. Whether one that waits for its retry
-    /// keeps its ordering key is known for sure only if it was handed over in this opening: of
-    /// others `keeps_key` says so.
-    fn next_if(&self, now_ms: u64, keeps_key: bool) -> Option<u64> {
-        let holds = |message: &Message| {
-            let waits = keeps_key && message.noted_not_before_ms > 0;
-            message.has.key != 0
-                && match message.state {
-                    State::Open => true,
-                    State::Ready => {
-                        message.has.deadline_ms > now_ms && (message.holds_key || waits)
-                    }
-                    _ => false,
+    /// Returns the number of the message that a consumer gets next, in two cases. A message that
+    /// waits for its retry may keep its ordering key, even if it was delivered before the last
+    /// restart. The first case assumes that it does not, and the second that it does.
+    fn candidates(&self, now_ms: u64) -> [Option<u64>; 2] {
+        // The tests spend most of their time here, so there is only one pass over the messages.
+        let (mut holders, mut due) = (Vec::new(), Vec::new());
+        for (&seq, message) in &self.messages {
+            let has = &message.has;
+            let is_ready = matches!(message.state, State::Ready) && has.deadline_ms > now_ms;
+            if has.key != 0 {
+                let holds = matches!(message.state, State::Open) || is_ready && message.holds_key;
+                if holds || is_ready && message.noted_not_before_ms > 0 {
+                    holders.push((has.key, seq, holds));
                 }
-        };
-        let holders = self.messages.iter().filter(|(_, message)| holds(message));
-        let holders: Vec<(u64, u64)> = holders.map(|(seq, m)| (m.has.key, *seq)).collect();
-        let has_key = |seq: &u64, message: &Message| {
-            holders.iter().any(|(key, other)| *key == message.has.key && other != seq)
-        };
-        let may_go = |(seq, message): &(&u64, &Message)| {
-            message.state == State::Ready
-                && message.has.deadline_ms > now_ms
-                && message.has.not_before_ms.max(message.not_before_ms) <= now_ms
-                && !has_key(seq, message)
-        };
-        let ready = self.messages.iter().filter(may_go);
-        ready.min_by_key(|(seq, m)| (Reverse(m.has.priority), **seq)).map(|(seq, _)| *seq)
+            }
+            if is_ready && has.not_before_ms <= now_ms && message.not_before_ms <= now_ms {
+                due.push((seq, has));
+            }
+        }
+        // The sort is stable, so older messages stay in front.
+        due.sort_by_key(|(_, has)| Reverse(has.priority));
+        [false, true].map(|keeps_key| {
+            let is_taken = |key: u64, seq: u64| {
+                holders.iter().any(|it| it.0 == key && it.1 != seq && (it.2 || keeps_key))
+            };
+            due.iter().find(|(seq, has)| !is_taken(has.key, *seq)).map(|(seq, _)| *seq)
+        })
     }
 
     /// The message that a consumer gets next, as far as that is certain.
     pub(crate) fn next(&self, now_ms: u64) -> Option<u64> {
-        let next = self.next_if(now_ms, false);
-        next.filter(|_| self.next_if(now_ms, true) == next)
+        let [one, other] = self.candidates(now_ms);
+        one.filter(|_| one == other)
     }
 
     /// Returns true if a consumer may get a message now.
     pub(crate) fn may_be_next(&self, now_ms: u64, seq: u64) -> bool {
-        [false, true].iter().any(|keeps_key| self.next_if(now_ms, *keeps_key) == Some(seq))
+        self.candidates(now_ms).contains(&Some(seq))
     }
 
     /// The first message that nobody holds and whose time is not over.
