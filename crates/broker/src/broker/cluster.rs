@@ -58,19 +58,16 @@ impl Broker {
         format!("mqtt/{}", group_queue(filter, group, Some(filter)))
     }
 
-    /// Returns the alarms that are active on any shard.
+    /// Returns the active alarms, each with its shard.
     #[doc(hidden)]
-    pub async fn alarms_of_all_shards(&self) -> Result<Vec<Alarm>, Refused> {
+    pub async fn alarms_of_all_shards(&self) -> Result<Vec<(u16, Alarm)>, Refused> {
         if self.partition().is_none() {
-            return Ok(self.alarms().collect());
+            return Ok(self.alarms().map(|alarm| (0, alarm)).collect());
         }
         // Any user may know the alarms, but the counters require a permission.
         let principal = Arc::new(Principal::unrestricted("health"));
         let mut session = self.internal_session("/", &principal, Client::default())?;
-        let stats = session.session().merged_stats().await?.complete()?;
-        let all =
-            [(Alarm::Memory, stats.memory_alarm_since), (Alarm::Disk, stats.disk_alarm_since)];
-        Ok(all.into_iter().filter(|(_, since)| *since > 0).map(|(alarm, _)| alarm).collect())
+        session.session().merged_alarms().await?.complete()
     }
 
     /// Returns true if this is the home of a cluster node.

@@ -111,6 +111,23 @@ fn a_failed_message_is_kept_if_its_destination_does_not_exist() {
 }
 
 #[test]
+fn the_commands_find_a_dead_letter_queue_that_a_policy_sets() {
+    let broker = Broker::start();
+    let mut client = broker.client();
+    client.lines("DECLARE queue:q\nDECLARE queue:failed").unwrap();
+    broker.done("policy set p ^q dead-letter=queue:failed");
+    client.put("queue:q", b"job").unwrap();
+    settle(&mut client, "q", "REJECT");
+    until("it has been moved", || ready(&broker, "failed") == 1);
+    let listed = broker.json("dlq ls q --json");
+    assert_eq!(listed.len(), 1);
+    let id = listed[0]["msg_id"].as_str().unwrap();
+    let error = broker.run(&format!("mv failed {id} --to missing")).stderr;
+    assert!(error.contains("The destination does not exist"), "{error}");
+    assert_eq!(broker.done("dlq redrive q"), "redriven 1\n");
+}
+
+#[test]
 fn a_dead_letter_that_waits_for_capacity_is_not_overtaken() {
     let broker = Broker::start();
     let mut client = broker.client();

@@ -146,7 +146,7 @@ async fn holders(
     }
     let named = |name: String| Destination { kind: DestinationKind::Queue, name };
     let own = named(courant::dead_letter_queue(&queue.name));
-    let item = session.show(queue.kind, &queue.name).await?;
+    let item = session.show(queue.kind, &queue.name).await?.effective(false);
     let place = item.get("dead_letter");
     let chosen = place.and_then(|it| it.strip_prefix("queue:")).map(|it| named(it.to_owned()));
     let mut found = Vec::new();

@@ -99,9 +99,17 @@ impl Done {
             None => Ok(()),
             Some(first) => {
                 let left = plural(self.refused.len() as u64, "message was", "messages were");
-                let advice = "\nIf a consumer holds the message, run `courant pause QUEUE`, \
-                              and try again once it is requeued";
-                let advice = if first.ends_with("no-such-message") { advice } else { "" };
+                let advice = match first.rsplit(' ').next() {
+                    Some("no-such-message") => {
+                        "\nIf a consumer holds the message, run `courant pause QUEUE`, and try \
+                         again once it is requeued"
+                    }
+                    Some("no-such-queue" | "no-such-topic" | "no-such-exchange") => {
+                        "\nThe destination does not exist. Create it with `courant declare`, or \
+                         choose another with --to"
+                    }
+                    _ => "",
+                };
                 anyhow::bail!("{left} not {word}. The first error: {first}{advice}")
             }
         }

@@ -110,6 +110,7 @@ impl Of {
         };
         // Replaying does not need the inspect permission, and reports other errors itself.
         let Ok(item) = session.show(DestinationKind::Queue, &queue).await else { return };
+        let item = item.effective(false);
         if let Some(ttl) = item.shown("message_ttl") {
             warn(&format!(
                 "queue {queue} has a message_ttl of {ttl}. Replayed messages that are older than \

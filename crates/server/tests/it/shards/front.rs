@@ -35,6 +35,17 @@ fn every_node_serves_all_shards() {
     metrics_have_the_led_shards(&cluster, node);
     new_users_reach_every_shard(&cluster, &queues);
     the_shards_of_a_node_share_a_login_backoff(&cluster, node, &queues);
+    an_alarm_is_shown_on_its_own_node(&mut cluster, node);
+}
+
+fn an_alarm_is_shown_on_its_own_node(cluster: &mut Cluster, node: usize) {
+    let limit = "limits.disk_free_min_bytes = '900000GiB'";
+    let configuration = format!("{limit}\n{}", cluster[node].configuration);
+    cluster[node].reload(configuration).unwrap();
+    until("one node has the alarm", || {
+        let nodes = cluster[0].call("GET /api/nodes", "").unwrap().is(200);
+        nodes.as_array().unwrap().iter().filter(|it| it["disk_free_alarm"] == true).count() == 1
+    });
 }
 
 fn datagrams_reach_every_shard(cluster: &Cluster, node: usize, queues: &[String]) {

@@ -18,6 +18,7 @@ use crate::session::Session;
 use crate::session::call::Call as _;
 use crate::session::local::ShardSession;
 use crate::stats::StatsSnapshot;
+use crate::stats::alarm::Alarm;
 use courant_engine::Refusal;
 use courant_engine::collections::OrderBy as _;
 use courant_engine::internal::is_internal;
@@ -93,6 +94,20 @@ impl Session {
                 sums
             }))
         })
+    }
+
+    /// Returns the active alarms, each with its shard. It requires the same permission as
+    /// [`Self::merged_stats`].
+    pub(crate) async fn merged_alarms(&self) -> Result<Merged<Vec<(u16, Alarm)>>, Refusal> {
+        let parts = self.merge(self.local().stats_part()?, ReadStats.request()).await;
+        Ok(parts.map(|parts| {
+            let mut alarms = Vec::new();
+            for (shard, (stats, _)) in parts {
+                alarms.extend((stats.memory_alarm_since > 0).then_some((shard, Alarm::Memory)));
+                alarms.extend((stats.disk_alarm_since > 0).then_some((shard, Alarm::Disk)));
+            }
+            alarms
+        }))
     }
 
     /// Returns an overview and up to `count` queues, highest first by the sort key.

@@ -42,7 +42,7 @@ async fn alarms(caller: Caller) -> Response {
     let broker = &caller.connection.gate.broker;
     let is_poisoned = broker.is_poisoned();
     match broker.alarms_of_all_shards().await {
-        Ok(on) => alarm_result(is_poisoned, on.into_iter()),
+        Ok(on) => alarm_result(is_poisoned, on.into_iter().map(|(_, alarm)| alarm)),
         Err(error) => result(Some(Problem::from(error).detail)),
     }
 }

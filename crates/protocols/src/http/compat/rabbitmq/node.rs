@@ -114,12 +114,15 @@ async fn render(caller: &Caller, members: &Members) -> Result<Vec<Value>, Proble
     // The list matters most while a shard is down, so it does not fail with that shard.
     let (alarms, figures) = match broker.alarms_of_all_shards().await {
         Ok(alarms) => (alarms, figures(caller).await?),
-        Err(_) => (broker.alarms().collect(), None),
+        Err(_) => (broker.alarms().map(|alarm| (0, alarm)).collect(), None),
     };
-    let leaders: Vec<_> = members.quorums().filter_map(|it| it.leader).collect();
+    let leaders: Vec<_> = members.quorums().map(|it| it.leader).collect();
     let describe = |status: &NodeStatus| {
         let name = name_of(&status.address);
-        let (is_own, is_leader) = (name == members.own(), leaders.contains(&name));
+        let is_own = name == members.own();
+        let leads =
+            |shard: u16| leaders.get(usize::from(shard)).and_then(Option::as_ref) == Some(&name);
+        let has = |alarm| alarms.iter().any(|&(shard, it)| it == alarm && leads(shard));
         let mut node = json!({
             "name": name,
             "type": "disc",
@@ -127,8 +130,8 @@ async fn render(caller: &Caller, members: &Members) -> Result<Vec<Value>, Proble
             "being_drained": is_own && broker.is_closing(),
             // These are nodes whose data has diverged, which Raft prevents.
             "partitions": [],
-            "mem_alarm": is_leader && alarms.contains(&Alarm::Memory),
-            "disk_free_alarm": status.disk_low || is_leader && alarms.contains(&Alarm::Disk),
+            "mem_alarm": has(Alarm::Memory),
+            "disk_free_alarm": status.disk_low || has(Alarm::Disk),
         });
         if let Some(Value::Object(mut figures)) = figures.clone().filter(|_| status.online) {
             figures.retain(|key, _| is_own || key.ends_with("_limit"));
