@@ -3,8 +3,7 @@
 use super::authenticator::Affected;
 use super::directory::Directory;
 use super::table::{Role, Table, User};
-use crate::delivery::link::Reply;
-use crate::delivery::link::{Link, Request};
+use crate::delivery::link::{Link, Reply, Request};
 use courant_engine::{Account, Accounts, Refusal};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;

@@ -3,8 +3,7 @@
 use crate::clock::WallTime;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
-use crate::session::local::ShardSession;
-use crate::session::local::page_loaded;
+use crate::session::local::{ShardSession, page_loaded};
 use crate::stats::audit::Audit;
 use courant_engine::{Decided, Effects, Engine, Record, Refusal, SessionId, Since};
 use courant_storage::{Purpose, Urgency};

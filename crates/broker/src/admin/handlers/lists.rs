@@ -4,15 +4,15 @@ use super::{objects, router};
 use crate::admin::browse::PREVIEW_BYTES_MAX;
 use crate::admin::convert::fields::{self, Record};
 use crate::admin::convert::{input, object};
-use crate::admin::handlers::router::ListFields;
-use crate::admin::handlers::router::ShowFields;
+use crate::admin::handlers::router::{ListFields, ShowFields};
 use crate::admin::list::{self, Item, ListRequest};
 use crate::admin::router::merged::{Entry, EntryPage, Merged};
 use crate::error::Refused;
 use crate::schedule::ScheduleReport;
 use crate::session::Session;
-use courant_wire::admin::Runner;
-use courant_wire::admin::{Answer, Collection, List, Message, Namespace, Page, Request, Schedule};
+use courant_wire::admin::{
+    Answer, Collection, List, Message, Namespace, Page, Request, Runner, Schedule,
+};
 use std::ops::Range;
 
 /// The default number of items on a page.

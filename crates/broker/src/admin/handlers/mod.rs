@@ -24,8 +24,7 @@ use crate::delivery::partition::Boxed;
 use crate::error::Refused;
 use crate::session::Session;
 use courant_engine::{ExchangeKind, ExchangeOptions, Refusal};
-use courant_wire::admin::Runner;
-use courant_wire::admin::{Answer, Request};
+use courant_wire::admin::{Answer, Request, Runner};
 
 /// The shard whose quota applies to a request.
 #[derive(Clone, Copy)]

@@ -2,8 +2,7 @@
 
 use crate::admin::definition::Binding;
 use crate::admin::explain::Finding;
-use crate::admin::route_preview::ListRouteListeners;
-use crate::admin::route_preview::{Trace, deciding_name};
+use crate::admin::route_preview::{ListRouteListeners, Trace, deciding_name};
 use crate::message::destination::{Destination, Target};
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};

@@ -222,7 +222,8 @@ fn run<'a, On: Target + 'a, C: Call<On> + Deserialize<'a> + 'a>(
 /// Describes a call for its fixture, and checks that its reply suits its rule.
 #[cfg(test)]
 fn signature<On: Target, C: Call<On> + Deserialize<'static>>() -> Signature {
-    use crate::delivery::link::{decode, sample::samples};
+    use crate::delivery::link::decode;
+    use crate::delivery::link::sample::samples;
     let can_fail = C::Reply::of_error(Refusal::LeaderChanged).is_some();
     for call in samples::<C>().unwrap() {
         let suits = match call.repeat() {

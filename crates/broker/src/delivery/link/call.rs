@@ -1,9 +1,8 @@
 //! Sends calls to other shards. Arguments and replies are `MessagePack`. The structs in them have
 //! field names, so a later release can add fields.
 
-use super::Link;
-use super::arguments;
 use super::hello::Hello;
+use super::{Link, arguments};
 use crate::delivery::partition::Partition;
 use crate::error::Refused;
 use courant_engine::Refusal;

@@ -9,8 +9,7 @@
 //! shard, and each shard receives its messages in order. A full queue pauses only a *group*: the
 //! messages with the same source queue and routing key.
 
-use crate::clock::Stopwatch;
-use crate::clock::WallTime;
+use crate::clock::{Stopwatch, WallTime};
 use crate::delivery::link::{Hello, Link};
 use crate::delivery::partition::Partition;
 use crate::jobs::forward::{Forwarding, Moved};

@@ -12,9 +12,7 @@
 use crate::session::Session;
 use crate::session::call::Call as _;
 use crate::session::local::ShardSession;
-use crate::sharding::topology::listeners::AddListener;
-use crate::sharding::topology::listeners::DescribeOriginal;
-use crate::sharding::topology::listeners::FindOriginalKind;
+use crate::sharding::topology::listeners::{AddListener, DescribeOriginal, FindOriginalKind};
 use courant_engine::{
     BindTo, ExchangeExtras, ExchangeId, ExchangeKind, ExchangeOptions, Original, Refusal, Topology,
 };

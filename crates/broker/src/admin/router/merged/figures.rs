@@ -4,13 +4,10 @@ use super::Merged;
 use crate::admin::overview::{
     Find, FoundQueue, History, Memory, Overview, PROBLEMS, STUCK_MAX, SortBy, Stuck, Volume,
 };
-use crate::admin::router::merged::calls::CountConnections;
-use crate::admin::router::merged::calls::FindQueues;
-use crate::admin::router::merged::calls::ReadHistory;
-use crate::admin::router::merged::calls::ReadOverview;
-use crate::admin::router::merged::calls::ReadQueueHistory;
-use crate::admin::router::merged::calls::ReadStats;
-use crate::admin::router::merged::calls::ReadTotals;
+use crate::admin::router::merged::calls::{
+    CountConnections, FindQueues, ReadHistory, ReadOverview, ReadQueueHistory, ReadStats,
+    ReadTotals,
+};
 use crate::delivery::link::Request;
 use crate::delivery::partition::Boxed;
 use crate::error::Refused;

@@ -2,8 +2,7 @@
 
 use super::Merged;
 use super::entry::{Entry, EntryPage};
-use crate::admin::connections::listed_id;
-use crate::admin::connections::{ChannelReport, Listening, SessionReport};
+use crate::admin::connections::{ChannelReport, Listening, SessionReport, listed_id};
 use crate::admin::list::Item;
 use crate::admin::router::merged::calls::ReadLinkUsage;
 use crate::session::Session;
