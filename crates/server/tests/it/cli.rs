@@ -487,7 +487,7 @@ fn rewind_warns_if_the_queue_can_discard_the_messages() {
     let broker = Broker::start();
     broker.done("policy set p ^ruled message-ttl=2h");
     for (queue, flags, warning) in [
-        ("ruled", "", "has a message_ttl of 2h"),
+        ("ruled", "--max-length 1", "has a message_ttl of 2h"),
         ("ttl", "--message-ttl 1h", "has a message_ttl of 1h"),
         ("full", "--max-length 1 --overflow drop-oldest", "max_length 1 with overflow drop-oldest"),
         ("safe", "--max-length 1", ""),

@@ -57,6 +57,9 @@ impl ShardSession {
         messages: &[MessageId],
         to: &Arc<Option<Target>>,
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        if matches!(**to, Some(Target::Topic(_) | Target::Exchange(..))) {
+            self.shard.await_routing().await?;
+        }
         let mut results = Vec::with_capacity(messages.len());
         while results.len() < messages.len() {
             let taken = self.take_batch(queue, &messages[results.len()..]).await?;
@@ -87,6 +90,7 @@ impl ShardSession {
     pub(in crate::admin) async fn route_early(&self, leaving: Leaving) -> Result<(), Refusal> {
         let mut taken =
             Taken { shard: Arc::clone(&self.shard), messages: vec![Ok(leaving.clone())] };
+        self.shard.await_routing().await?;
         let (shard, it) = (Arc::clone(&self.shard), leaving.clone());
         let prepare = move || shard.with_delayed(&it, |moved, how| shard.prepare(&it, moved, how));
         let mut prepared = tasks::blocking(prepare).await?;
