@@ -90,7 +90,7 @@ pub(super) struct State {
     pub(super) recorded: std::collections::VecDeque<courant::Ticket>,
     done: Vec<(Selector, Verdict)>,
     /// A subscription that the broker has canceled.
-    pub(super) cancelled: Option<(Tag, courant::Cause)>,
+    pub(super) cancelled: Vec<(Tag, courant::Cause)>,
     /// The first bytes for the client, once it has been accepted.
     pub(super) connack: Option<Vec<u8>>,
     pub(super) is_persistent: bool,
@@ -137,7 +137,7 @@ impl Deliveries {
     pub(super) fn ring(&self) {
         let state = self.lock();
         let must_settle = !state.done.is_empty() || state.is_prefetch_low();
-        if must_settle || state.cancelled.is_some() || state.is_retry_due {
+        if must_settle || !state.cancelled.is_empty() || state.is_retry_due {
             self.bell.notify_one();
         }
         if !state.unrecorded.is_empty() {

@@ -133,8 +133,7 @@ impl Protocol for Handler {
         if self.blocked().is_some() {
             return Stop::Blocked;
         }
-        let cancelled = self.deliveries.lock().cancelled;
-        if let Some((tag, cause)) = cancelled {
+        if let Some((tag, cause)) = self.cancellation() {
             return Stop::Close(self.tell(self.explain_cancellation(tag, cause)));
         }
         let is_retry_due = std::mem::take(&mut self.deliveries.lock().is_retry_due);

@@ -406,7 +406,7 @@ impl Outlet for MqttOutlet {
     }
 
     fn cancelled(&mut self, tag: Tag, cause: Cause) {
-        self.deliveries.lock().cancelled.get_or_insert((tag, cause));
+        self.deliveries.lock().cancelled.push((tag, cause));
     }
 
     /// MQTT has no packet that tells a publisher why it waits.

@@ -47,7 +47,7 @@ async fn run(mut log: DeliveryLog, deliveries: Arc<Deliveries>) -> Refusal {
         }
         if let Err(refusal) = record(&mut log, &deliveries).await {
             // A canceled subscription ends the connection too, with a better explanation.
-            if deliveries.lock().cancelled.is_none() {
+            if deliveries.lock().cancelled.is_empty() {
                 log.outbox().close(refusal);
                 log.outbox().flush();
             }

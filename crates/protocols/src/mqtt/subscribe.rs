@@ -205,6 +205,19 @@ impl Handler {
         Ok(())
     }
 
+    /// Returns the first subscription that the broker has canceled, and the cause. It skips those
+    /// that the client has ended meanwhile, which can be why their queue is gone.
+    pub(super) fn cancellation(&self) -> Option<(Tag, courant::Cause)> {
+        let is_active = |tag: Tag| {
+            let has_it =
+                |way: Way| way.has_tag(tag) || matches!(way, Way::Sys(_, Some(it)) if it == tag);
+            tag == OWN || self.subscriptions.values().any(|(way, _)| has_it(*way))
+        };
+        let cancelled = &mut self.deliveries.lock().cancelled;
+        cancelled.retain(|&(tag, cause)| cause == courant::Cause::NotAllowed || is_active(tag));
+        cancelled.first().copied()
+    }
+
     /// Starts a subscription, or changes its options.
     pub(super) async fn want(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
         let (before, options) = self.subscriptions.get(text).copied().unzip();
