@@ -124,7 +124,7 @@ impl Room {
     }
 
     /// Returns true if the next segment may be the last, and more `bytes` would make the pending
-    /// ones a large part of it. A single append is always admitted.
+    /// ones a large part of it. It is false if nothing is pending.
     fn could_fill_last_segment(&self, pending: usize, bytes: usize) -> bool {
         let total = pending.saturating_add(bytes) as u64;
         self.lacks_segments(2) && pending > 0 && total > self.segment_bytes / 8

@@ -111,20 +111,24 @@ fn a_failed_message_is_kept_if_its_destination_does_not_exist() {
 }
 
 #[test]
-fn the_commands_find_a_dead_letter_queue_that_a_policy_sets() {
+fn the_commands_find_their_own_dead_letters_in_the_queue_of_a_policy() {
     let broker = Broker::start();
     let mut client = broker.client();
-    client.lines("DECLARE queue:q\nDECLARE queue:failed").unwrap();
+    client.lines("DECLARE queue:q\nDECLARE queue:q2\nDECLARE queue:failed").unwrap();
     broker.done("policy set p ^q dead-letter=queue:failed");
-    client.put("queue:q", b"job").unwrap();
-    settle(&mut client, "q", "REJECT");
-    until("it has been moved", || ready(&broker, "failed") == 1);
+    for queue in ["q", "q2"] {
+        client.put(&format!("queue:{queue}"), b"job").unwrap();
+        settle(&mut client, queue, "REJECT");
+    }
+    until("both have been moved", || ready(&broker, "failed") == 2);
     let listed = broker.json("dlq ls q --json");
     assert_eq!(listed.len(), 1);
     let id = listed[0]["msg_id"].as_str().unwrap();
     let error = broker.run(&format!("mv failed {id} --to missing")).stderr;
     assert!(error.contains("The destination does not exist"), "{error}");
+    assert_eq!(broker.done("dlq purge q2"), "purged 1\n");
     assert_eq!(broker.done("dlq redrive q"), "redriven 1\n");
+    assert_eq!(["q", "q2", "failed"].map(|it| ready(&broker, it)), [1, 0, 0]);
 }
 
 #[test]

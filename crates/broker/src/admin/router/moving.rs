@@ -13,7 +13,7 @@ use crate::platform::tasks;
 use crate::session::local::ShardSession;
 use crate::shard::Shard;
 use crate::stats::Stats;
-use courant_engine::{Leaving, MessageId, Refusal, SessionId};
+use courant_engine::{Leaving, MessageId, Publish, Refusal, SessionId};
 use futures_util::future::join_all;
 use std::sync::Arc;
 
@@ -57,11 +57,15 @@ impl ShardSession {
         messages: &[MessageId],
         to: &Arc<Option<Target>>,
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        if matches!(**to, Some(Target::Topic(_) | Target::Exchange(..))) {
-            self.shard.await_routing().await?;
-        }
+        let is_routed = to.as_ref().as_ref().is_some_and(|it| {
+            // The default exchange leads straight to a queue.
+            !matches!(it.publish(b""), Publish::Queue(_))
+        });
         let mut results = Vec::with_capacity(messages.len());
         while results.len() < messages.len() {
+            if is_routed {
+                self.shard.await_routing().await?;
+            }
             let taken = self.take_batch(queue, &messages[results.len()..]).await?;
             let (to, session) = (Arc::clone(to), self.id);
             let (mut taken, mut prepared) = tasks::blocking(move || {

@@ -173,16 +173,20 @@ async fn holders(
     }
 }
 
-/// Visits the dead letters that match a filter, one page at a time.
+/// Visits the dead letters of `origin` in `holder` that match a filter, one page at a time.
 async fn each(
     session: &Session,
-    queue: &Destination,
+    origin: &Destination,
+    holder: &Destination,
     filter: &Filter,
     mut see: impl FnMut(Vec<Item>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let mut pages = Pages::of(Collection::Messages, Some(queue));
+    // A queue that a setting names can also hold the dead letters of other queues.
+    let is_shared = holder != origin && holder.name != courant::dead_letter_queue(&origin.name);
+    let is_own = |item: &Item| !is_shared || header(item, "queue") == Some(origin.name.as_str());
+    let mut pages = Pages::of(Collection::Messages, Some(holder));
     while let Some(mut items) = pages.next(session).await? {
-        items.retain(|item| filter.takes(item));
+        items.retain(|item| is_own(item) && filter.takes(item));
         see(items)?;
     }
     Ok(())
@@ -253,7 +257,7 @@ async fn list(
         print(&text)
     };
     for queue in &holders {
-        each(session, queue, filter, &mut write).await?;
+        each(session, origin, queue, filter, &mut write).await?;
     }
     if is_empty && !json {
         print(&format!("no dead letters in {usual}\n"))
@@ -299,7 +303,7 @@ impl Chosen {
         let mut found = Vec::new();
         for queue in holders {
             let mut ids = Vec::new();
-            each(&session, &queue, &self.filter, |items| {
+            each(&session, &self.queue, &queue, &self.filter, |items| {
                 ids.extend(items.iter().filter_map(|item| item.get("msg_id")).map(str::to_owned));
                 Ok(())
             })

@@ -104,7 +104,10 @@ impl Done {
                         "\nIf a consumer holds the message, run `courant pause QUEUE`, and try \
                          again once it is requeued"
                     }
-                    Some("no-such-queue" | "no-such-topic" | "no-such-exchange") => {
+                    Some("no-such-topic") => {
+                        "\nNo queue is bound to the destination, or it does not exist"
+                    }
+                    Some("no-such-queue" | "no-such-exchange") => {
                         "\nThe destination does not exist. Create it with `courant declare`, or \
                          choose another with --to"
                     }

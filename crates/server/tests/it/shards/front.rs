@@ -42,9 +42,12 @@ fn an_alarm_is_shown_on_its_own_node(cluster: &mut Cluster, node: usize) {
     let limit = "limits.disk_free_min_bytes = '900000GiB'";
     let configuration = format!("{limit}\n{}", cluster[node].configuration);
     cluster[node].reload(configuration).unwrap();
-    until("one node has the alarm", || {
-        let nodes = cluster[0].call("GET /api/nodes", "").unwrap().is(200);
-        nodes.as_array().unwrap().iter().filter(|it| it["disk_free_alarm"] == true).count() == 1
+    let name = format!("courant@{}", cluster[node].cluster_address);
+    until("only that node has the alarm", || {
+        let nodes = cluster[0].call("GET /api/nodes", "").unwrap().json();
+        let alarmed = nodes.as_array().into_iter().flatten();
+        let alarmed = alarmed.filter(|it| it["disk_free_alarm"] == true);
+        alarmed.map(|it| &it["name"]).eq([&json!(name)])
     });
 }
 
