@@ -89,7 +89,7 @@ pub(super) struct State {
     /// For each held delivery with a record, the commit after which it may be sent.
     pub(super) recorded: std::collections::VecDeque<courant::Ticket>,
     done: Vec<(Selector, Verdict)>,
-    /// A subscription that the broker has canceled.
+    /// The subscriptions that the broker has canceled.
     pub(super) cancelled: Vec<(Tag, courant::Cause)>,
     /// The first bytes for the client, once it has been accepted.
     pub(super) connack: Option<Vec<u8>>,

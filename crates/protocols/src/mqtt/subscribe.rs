@@ -211,7 +211,7 @@ impl Handler {
         let is_active = |tag: Tag| {
             let has_it =
                 |way: Way| way.has_tag(tag) || matches!(way, Way::Sys(_, Some(it)) if it == tag);
-            tag == OWN || self.subscriptions.values().any(|(way, _)| has_it(*way))
+            matches!(tag, OWN | STATE) || self.subscriptions.values().any(|(way, _)| has_it(*way))
         };
         let cancelled = &mut self.deliveries.lock().cancelled;
         cancelled.retain(|&(tag, cause)| cause == courant::Cause::NotAllowed || is_active(tag));

@@ -134,6 +134,15 @@ fn a_job_that_was_published_at_qos_0_returns_if_its_worker_does_not_ack_it() {
 }
 
 #[test]
+fn deleting_the_state_of_a_session_closes_its_connection() {
+    let broker = start();
+    let mut client = persistent(&broker, "c");
+    client.subscribe("t", 1).unwrap();
+    broker.client().line("DELETE queue:$mqtt/state/c").unwrap();
+    assert_eq!(client.expect(Disconnect).unwrap().body[0], reason::ADMINISTRATIVE);
+}
+
+#[test]
 fn a_wrong_ack_closes_the_connection_and_keeps_the_message() {
     let broker = start();
     for (qos, wrong) in [(1, PubRec), (1, PubComp), (2, PubAck), (2, PubComp)] {
