@@ -7,8 +7,11 @@ from typing import Any
 
 from .._time import Duration
 from ..config import Config
+from ..errors import CourantError
+from ..message import Message
 from ..options import ClientOptions, PublisherOptions, Settings, WorkerOptions, positive
 from .consumer import Consumer, WorkerSpec
+from .lifetime import for_session
 from .live import Requester
 from .outbox import Sender
 from .publishing import DirectSender, Pool
@@ -31,7 +34,7 @@ class BaseClient:
         self._new_main_session()
 
     def _new_main_session(self) -> None:
-        self._session = Session(self._settings, DirectSender())
+        self._session = Session(for_session(self._settings), DirectSender())
         self._requester = Requester(self._session)
 
     def _limit(self, timeout: Duration | None) -> float:
@@ -46,7 +49,8 @@ class BaseClient:
         return WorkerSpec(source, handler, {**defaults, **options}, has_codecs, self._is_async)
 
     def _new_session(self, sender: Sender, idle: float = 60.0) -> Session:
-        return Session(self._settings, sender, idle=idle, first_address=self._session.address_index)
+        settings = for_session(self._settings)
+        return Session(settings, sender, idle=idle, first_address=self._session.address_index)
 
     def _new_consumer(self, spec: WorkerSpec) -> Consumer:
         self._session.check_open()
@@ -58,9 +62,14 @@ class BaseClient:
 
 
 class BasePublisher:
-    """The counters of a publisher."""
+    """The counters of a publisher.
+
+    Its pool keeps a publisher alive while it has pending messages. A publisher that is garbage
+    therefore has nothing to send, and its finalizer only has to end the connections.
+    """
 
     _pool: Pool
+    _on_error: Callable[[CourantError, str, Message], object] | None
 
     @property
     def pending(self) -> int:

@@ -6,6 +6,7 @@ import inspect
 import itertools
 import logging
 import math
+import weakref
 import zlib
 from collections.abc import Callable, Mapping
 from contextvars import ContextVar
@@ -28,6 +29,7 @@ from .outputs import STALLED_AFTER, Outputs, is_trouble, tracked, watch_task
 from .session import Session
 
 if TYPE_CHECKING:
+    from .base import BasePublisher
     from .consumer import Consumer
 
 logger = logging.getLogger("courant")
@@ -177,7 +179,11 @@ class Pool:
         if self._rate is not None and not self._rate > 0:
             raise ConfigError(f"rate must be greater than 0, or None, not {self._rate!r}")
         self._max_retries = integer(options.get("max_retries", 3), "max_retries", 0)
-        self._on_error = options.get("on_error")
+        self.on_error = options.get("on_error")
+        #: The publisher, or None once it is garbage.
+        self.owner: Callable[[], BasePublisher | None] = lambda: None
+        #: Keeps the publisher from becoming garbage while it has pending messages.
+        self.pinned: BasePublisher | None = None
         count = integer(options.get("connections", 1), "connections", 1, 256)
         self.sessions = [new_session(self) for _ in range(count)]
         self.pending = self.confirmed_count = self.dropped_count = self.failed_count = 0
@@ -187,6 +193,11 @@ class Pool:
         self._changed = Condition("confirm of the queued messages")
         self._tokens, self._refilled = 1.0, self.sessions[0].clock()
         self._is_throttled = False
+
+    def set_owner(self, owner: BasePublisher) -> None:
+        """Moves `on_error` to the publisher, because the callback can refer to the publisher."""
+        self.owner = weakref.ref(owner)
+        owner._on_error, self.on_error = self.on_error, None
 
     def offer(self, item: Outgoing, ordering: object) -> bool:
         """Queues or drops a message. Returns false if the caller has to wait for `capacity`."""
@@ -202,6 +213,8 @@ class Pool:
                 return False
             if not self._make_room(session):
                 return True
+        if not self.pending:
+            self.pinned = self.owner()
         self.pending += 1
         if (job := handled.get()) and self._when_full in ("block", "fail"):
             item.outputs = Outputs.begin(job)
@@ -294,15 +307,16 @@ class Pool:
 
     def failed(self, item: Outgoing, error: CourantError) -> None:
         self.failed_count += 1
+        on_error = self.pinned._on_error if self.pinned else self.on_error
         if item.outputs:
-            item.outputs.end(error if self._on_error is None or is_trouble(error) else None)
+            item.outputs.end(error if on_error is None or is_trouble(error) else None)
         self._release(1)
         to, message = _decode(self.sessions[0].settings, item)
-        if self._on_error is None:
+        if on_error is None:
             logger.error("could not publish to %s: %s", to, error)
             return
         try:
-            if inspect.iscoroutine(result := self._on_error(error, to, message)):
+            if inspect.iscoroutine(result := on_error(error, to, message)):
                 result.close()
                 raise TypeError("on_error is not awaited: pass a function that is not async")
         except KeyboardInterrupt:
@@ -312,6 +326,8 @@ class Pool:
 
     def _release(self, count: int) -> None:
         self.pending -= count
+        if not self.pending:
+            self.pinned = None
         self._changed.notify()
         if self._when_full == "drop_old":
             self._wake()

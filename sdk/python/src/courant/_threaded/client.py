@@ -18,6 +18,7 @@ from .._core import admin, jobs, outputs, publishing
 from .._core.base import BaseClient
 from .._core.calls import Flow
 from .._core.consumer import WorkerSpec
+from .._core.lifetime import Members
 from .._core.live import Live, reply_arguments
 from .._core.transaction import Transaction
 from .._time import Duration
@@ -63,7 +64,7 @@ class Client(BaseClient):
         if inspect.iscoroutinefunction(options.get("token_source")):
             raise ConfigError("token_source is async: use a plain function, or courant.aio")
         super().__init__(url, options)
-        self._publishers: set[Publisher] = set()
+        self._publishers: Members[Publisher] = Members()
         self._is_closed = False
         self._open()
         fork_aware.add(self)
@@ -98,7 +99,7 @@ class Client(BaseClient):
         self.stop()
         with contextlib.ExitStack() as steps:
             steps.callback(self._disconnect)
-            for publisher in builtins.list(self._publishers):
+            for publisher in self._publishers.list():
                 steps.callback(publisher.close)
             for worker in builtins.list(self._workers):
                 worker._begin_stop()

@@ -18,7 +18,7 @@ from ..errors import CourantError
 
 logger = logging.getLogger("courant")
 
-#: The `close` methods of the open publishers, by process ID.
+#: The functions that close the open publishers, by process ID.
 _closers: dict[int, set[Callable[[], None]]] = {}
 
 

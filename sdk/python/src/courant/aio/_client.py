@@ -17,6 +17,7 @@ from .._core import admin, jobs, publishing
 from .._core.base import BaseClient
 from .._core.calls import Flow
 from .._core.consumer import WorkerSpec
+from .._core.lifetime import Members
 from .._core.live import Live, reply_arguments
 from .._core.outputs import tracked, watch_task
 from .._core.transaction import Transaction
@@ -64,7 +65,7 @@ class Client(BaseClient):
         super().__init__(url, options)
         self._link = Link(self._session)
         weakref.finalize(self, self._link.abandon).atexit = False
-        self._publishers: set[Publisher] = set()
+        self._publishers: Members[Publisher] = Members()
         self._workers: set[Worker] = set()
         self._is_running = False
         self._stop_requested = asyncio.Event()
@@ -87,7 +88,7 @@ class Client(BaseClient):
         async with contextlib.AsyncExitStack() as steps:
             steps.callback(self._requester.close)
             steps.push_async_callback(self._link.close)
-            for publisher in self._publishers:
+            for publisher in self._publishers.list():
                 steps.push_async_callback(publisher.close)
             for worker in self._workers:
                 worker._begin_stop()
@@ -128,6 +129,7 @@ class Client(BaseClient):
         """Creates a publisher, which does not wait for confirms."""
         self._session.check_open()
         publisher = Publisher(self._new_pool(options), self._publishers.discard)
+        publisher._new_pool = lambda: self._new_pool(options)
         self._publishers.add(publisher)
         return publisher
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
@@ -21,15 +22,28 @@ _YIELD_EVERY = 256
 class Publisher(BasePublisher):
     """Publishes in the background from a bounded queue."""
 
+    #: Also keeps the client, which holds the token source, from being garbage-collected.
+    _new_pool: Callable[[], Pool]
+
     def __init__(self, pool: Pool, on_close: Callable[[Publisher], None]) -> None:
-        self._pool, self._on_close = pool, on_close
+        self._on_close = on_close
+        self._calls = 0
+        self._open(pool)
+
+    def _open(self, pool: Pool) -> None:
+        self._pool = pool
+        pool.set_owner(self)
         self._links = [Link(session) for session in pool.sessions]
         self._settings = pool.sessions[0].settings
-        self._calls = 0
+        for link in self._links:
+            weakref.finalize(self, link.abandon).atexit = False
 
     async def publish(self, to: str, value: object, **options: Unpack[PublishOptions]) -> None:
         """Queues a message. With `when_full="block"`, this waits while the queue is full."""
         item, ordering = encode(self._settings, to, value, options), options.get("ordering")
+        if self._pool.owner() is None and not self._pool.is_closing:
+            # The `__del__` of an object in a reference cycle runs after the finalizers.
+            self._open(self._new_pool())
         if not self._pool.offer(item, ordering):
             await self._links[0].run(self._pool.enqueue(item, ordering), None)
         self._calls += 1
