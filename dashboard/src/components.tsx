@@ -83,11 +83,11 @@ export function Ago({ since, ago }: { since: number; ago?: boolean }): JSX.Eleme
   );
 }
 
-/** A usage bar, which changes color as it fills. */
-export function Meter(props: { part: number; label: string }): JSX.Element {
+/** A usage bar. It changes color as it fills, unless it shows a share of a total. */
+export function Meter(props: { part: number; label: string; isShare?: boolean }): JSX.Element {
   // The fraction is NaN if the file system does not report its size.
   const part = Math.min(1, Math.max(0, props.part || 0));
-  const tone = part > 0.9 ? "bad" : part > 0.75 ? "warn" : "";
+  const tone = props.isShare ? "" : part > 0.9 ? "bad" : part > 0.75 ? "warn" : "";
   return (
     <div
       class={`meter ${tone}`}

@@ -8,6 +8,7 @@ import { daysOf, runsOf, turn } from "../src/calendar.ts";
 import { visible } from "../src/controls.ts";
 import { draw, edges, reachable, WIDTH } from "../src/graph.ts";
 import { readHeaders, writeHeaders } from "../src/headers.ts";
+import { isMemoryPart, memoryByUse } from "../src/memory.ts";
 import { cursorAt, idIn, pretty, sizeOf } from "../src/message.ts";
 import { read, write } from "../src/settings.ts";
 import { link, parse } from "../src/route.ts";
@@ -163,4 +164,30 @@ test("message IDs are recognized, and turned into cursors", () => {
   assert.deepEqual(["4A2", "4a2.80g", "order", "012", "a b"].map(idIn),
     ["4a2", "4a2", null, null, null]);
   assert.deepEqual(["1", "100", "g000000000100"].map(cursorAt), ["0", "1023", "1023"]);
+});
+
+test("memory is listed by use, largest first, and the rest is never negative", () => {
+  const stats = {
+    chunk_bytes: 100,
+    memory_bytes: 1000,
+    memory_closed: 3,
+    memory_queue_index_bytes: 100,
+    memory_send_buffers_bytes: 0,
+    memory_write_ahead_log_bytes: 300,
+  };
+  const rows = (used?: number) =>
+    memoryByUse(stats, used).map(({ label, size, share }) => [label, size, share]);
+  const [log, index] = ["Write-ahead log buffers", "Queue index"];
+  const other = "Connections, queues and other";
+  assert.deepEqual(rows(1000), [[log, 300, 0.3], [index, 100, 0.1], [other, 600, 0.6]]);
+  assert.deepEqual(rows(350), [[log, 300, 0.75], [index, 100, 0.25], [other, 0, 0]]);
+  assert.deepEqual(rows(), [[log, 300, 0.75], [index, 100, 0.25]]);
+  assert.deepEqual(Object.keys(stats).filter((name) => !isMemoryPart(name)),
+    ["chunk_bytes", "memory_bytes", "memory_closed"]);
+});
+
+test("absent memory counters differ from counters that are zero", () => {
+  assert.deepEqual(memoryByUse({ memory_bytes: 1000, chunk_bytes: 100 }, 1000), []);
+  assert.deepEqual(memoryByUse({ memory_queue_index_bytes: 0 }, 1000),
+    [{ label: "Connections, queues and other", size: 1000, share: 1 }]);
 });

@@ -6,6 +6,7 @@ import { useLive } from "../live.ts";
 import { Card, Empty, Figure, Meter, Page, Pending, Problem, Table, Tag } from "../components.tsx";
 import { Chart } from "../chart.tsx";
 import { bytes, exact, moment, sentence, span } from "../format.ts";
+import { isMemoryPart, memoryByUse, type MemoryUse } from "../memory.ts";
 import { CurrentCluster } from "../outage.tsx";
 import { Workers } from "./workers.tsx";
 
@@ -14,7 +15,6 @@ const LABELS: Record<string, string> = {
   alarm_refused: "Rejected during an alarm",
   attempts_spent: "Reached maximum attempts",
   batches_committed: "WAL batches committed",
-  chunk_bytes: "Queue index memory",
   corrupt: "Corrupt messages",
   cpu_us: "CPU time",
   damaged: "Corrupt WAL ranges",
@@ -40,8 +40,11 @@ const LABELS: Record<string, string> = {
   transient_alarm_since: "Transient queues full since",
 };
 
-/** The figures at the top replace these. With several shards, `memory_bytes` is a sum of nodes. */
-const OMITTED = new Set(["memory_bytes", "disk_free_bytes"]);
+/**
+ * Other figures on the page replace these. With several shards, `memory_bytes` is a sum of nodes.
+ * `chunk_bytes` equals the queue index in "Memory by use".
+ */
+const OMITTED = new Set(["memory_bytes", "disk_free_bytes", "chunk_bytes"]);
 
 export function StoragePage(): JSX.Element {
   const { data, problem } = useLive<Overview>("overview");
@@ -80,6 +83,7 @@ export function StoragePage(): JSX.Element {
       </dl>
       <Meter part={1 - disk.free / disk.capacity} label="Disk usage" />
       {nodes && <Nodes nodes={nodes} />}
+      {stats.data && <Memory uses={memoryByUse(stats.data, nodes ? undefined : memory.used)} />}
       <Workers />
       {history.data && (
         <Card>
@@ -94,7 +98,7 @@ export function StoragePage(): JSX.Element {
       {stats.data && (
         <Card title="Counters since startup">
           <dl class="pairs counters">
-            {Object.entries(stats.data).map(([name, value]) => value > 0 && !OMITTED.has(name) && (
+            {Object.entries(stats.data).map(([name, value]) => value > 0 && isListed(name) && (
               <Counter key={name} name={name} value={value} />
             ))}
           </dl>
@@ -149,6 +153,36 @@ function Nodes({ nodes }: { nodes: ClusterNode[] }): JSX.Element {
       })}
     </Table>
   );
+}
+
+/** The estimated size of each part of the memory. */
+function Memory({ uses }: { uses: MemoryUse[] }): JSX.Element | null {
+  const cluster = useContext(CurrentCluster);
+  if (uses.length === 0) return null;
+  const head = <><th>Use</th><th>Share</th><th class="number">Size</th></>;
+  return (
+    <Card title="Memory by use">
+      <p class="hint">
+        These sizes are estimates.
+        {(cluster?.shards?.length ?? 1) > 1 && " They are totals of the leaders of all shards."}
+      </p>
+      <Table label="Memory by use" head={head}>
+        {uses.map(({ label, size, share }) => (
+          <tr key={label}>
+            <th scope="row">{label}</th>
+            <td class="share">
+              <Meter part={share} label={`${label}: share of memory`} isShare />
+            </td>
+            <td class="number">{bytes(size)}</td>
+          </tr>
+        ))}
+      </Table>
+    </Card>
+  );
+}
+
+function isListed(counter: string): boolean {
+  return !OMITTED.has(counter) && !isMemoryPart(counter);
 }
 
 function Counter({ name, value }: { name: string; value: number }): JSX.Element {
