@@ -32,9 +32,13 @@ pub const MEMORY_PER_CONNECTION_MAX_BYTES: u64 = 64 << 20;
 pub const MEMORY_PER_NAMESPACE_MAX_BYTES: u64 = 1 << 40;
 /// The limit on open spans, and separately on finished spans that have not been received.
 pub const SPANS_MAX: usize = 32 * 1024;
-/// The number of routes that every session can cache.
+/// The most memory of all sessions' route caches. A low memory limit reduces it.
+pub const ROUTE_CACHE_BYTES_MAX: u64 = 64 << 20;
+#[doc(hidden)]
+#[deprecated(note = "route caches are limited by `ROUTE_CACHE_BYTES_MAX`")]
 pub const ROUTES_MIN: usize = 1024;
-/// The number of additional cached routes that all sessions share. Each takes about 350 bytes.
+#[doc(hidden)]
+#[deprecated(note = "route caches are limited by `ROUTE_CACHE_BYTES_MAX`")]
 pub const ROUTES_SHARED_MAX: usize = 128 * 1024;
 
 /// The number of the only shard of a standalone node.

@@ -16,6 +16,7 @@ use crate::exchange::{Table, Target};
 use crate::id::SessionId;
 use crate::limits::{CHUNK_ENTRIES, MESSAGE_BYTES_MAX, SEQ_BLOCK};
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
+use crate::queue::chunk::states::StateSet;
 use crate::queue::page::LoadError;
 use crate::queue::{Queue, QueueCounts, QueuePolicies};
 use crate::record::{Record, SeqRange, Targets};
@@ -63,16 +64,26 @@ impl Engine {
         let mut hasher = FixedState::default().build_hasher();
         self.durable.hash_into(&mut hasher);
         for queue in self.queues.durable() {
-            (queue.id, queue.namespace, &queue.name, &queue.stored.past).hash(&mut hasher);
+            (queue.id, queue.namespace, &queue.name, queue.stored.chunks.sums.returned)
+                .hash(&mut hasher);
+            queue.each_chunk(&mut load, &mut |base, chunk| {
+                for item in chunk.history.pasts() {
+                    (base + u64::from(item.delta), item.past).hash(&mut hasher);
+                }
+            })?;
             queue.policies.durable.hash(&mut hasher);
-            queue.stored.each_retained(queue.id, &mut load, &mut |seq| seq.hash(&mut hasher))?;
+            queue.each_chunk(&mut load, &mut |base, chunk| {
+                chunk.each_resident(&StateSet::RETAINED, |_, row| {
+                    (base + u64::from(chunk.columns().rows[row].delta)).hash(&mut hasher);
+                });
+            })?;
             if queue.stored.suspect_below > 0 {
                 queue.stored.suspect_below.hash(&mut hasher);
             }
             for (tag, value) in queue.own_settings().tags() {
                 (tag, format!("{value:?}")).hash(&mut hasher);
             }
-            queue.stored.each(queue.id, &mut load, &mut |seq, size, has| {
+            self.each_of(queue.id, &mut load, &mut |seq, size, has| {
                 (seq, size).hash(&mut hasher);
                 (has.deadline_ms, has.not_before_ms, has.key, has.priority).hash(&mut hasher);
             })?;
@@ -275,7 +286,7 @@ impl Engine {
             Record::Rewound { queue, first, below } => {
                 self.queues.edit(queue, |queue| queue.rewind(first, below)) > Some(0)
             }
-            Record::Forked { from, to, first } => self.queues.fork((from, to), first),
+            Record::Forked { from, to, first } => self.fork((from, to), first),
             _ => self.apply_other(record, effects),
         };
         effects.noops += u64::from(!has_changed);
@@ -310,6 +321,29 @@ impl Engine {
     #[inline]
     fn remove(&mut self, (id, cause): (QueueId, Cause), ranges: &[SeqRange]) -> bool {
         self.queues.edit(id, |queue| queue.remove(ranges, cause)) > Some(0)
+    }
+
+    fn fork(&mut self, (from, to): (QueueId, QueueId), first: u64) -> bool {
+        let has_any = self.queues.fork((from, to), first);
+        // The snapshot that is being written may replace pages of the source that the fork needs.
+        if let Some(fork) = self.queues.get(to).filter(|_| !self.snapshots.fresh.is_empty()) {
+            let pages = fork.stored.chunks.places.iter().map(|place| place.chunk.page);
+            let pages = pages.filter(|page| page.number != 0);
+            self.snapshots.unfinished.extend(pages.map(|page| (page.number, page.bytes())));
+        }
+        has_any
+    }
+
+    /// Shows the number, size and conditions of every live message of a durable queue, in order.
+    /// The pages of entries that are not in memory come from `load`.
+    pub fn each_of<E>(
+        &self,
+        queue: QueueId,
+        load: &mut impl FnMut(u64, &mut Vec<u8>) -> Result<(), E>,
+        see: &mut dyn FnMut(u64, u32, Conditions),
+    ) -> Result<(), LoadError<E>> {
+        let Some(queue) = self.queues.get(queue) else { return Ok(()) };
+        queue.each_chunk(load, &mut |base, chunk| chunk.show(base, see))
     }
 
     fn rename_queue(&mut self, id: QueueId, name: &Name) -> bool {
@@ -357,7 +391,7 @@ impl Engine {
                 // The first number of the block is this record's own.
                 let next = first_of(block).saturating_add(1);
                 self.volatile.next_seq = self.volatile.next_seq.max(next);
-                self.queues.edit_all(Queue::begin);
+                self.queues.edit_all(Queue::forget_arrivals);
                 self.find_unmoved();
             }
             Record::WorkerBegun { id, kind, queue, below } if has_changed => {
@@ -467,7 +501,7 @@ impl Engine {
     /// Frees the memory that grows in an engine that applies records but never dispatches. Nothing
     /// may be dispatched afterward until a [`Record::Opened`] has been applied.
     pub fn forget_waiting(&mut self) {
-        self.queues.edit_all(Queue::forget_waiting);
+        self.queues.edit_all(Queue::forget_arrivals);
     }
 
     /// What is left of long queues that are gone. Dropping it takes a while: not under a lock.

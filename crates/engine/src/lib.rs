@@ -75,7 +75,7 @@ pub use id::WorkerId;
 pub use internal::role::{QueueContents, QueueOwner, QueueRole, dead_letter_queue};
 pub use limits::PRIORITY_MAX;
 pub use maintenance::live_set::{LiveCursor, Living};
-pub use maintenance::paging::Rebuilt;
+pub use maintenance::rebuild::Rebuilt;
 pub use message::{Header, MessageId, Properties, Value};
 pub use name::{ExchangeId, Name, NameError, NamespaceId, QueueId};
 pub use publish::cache_warming::AHEAD;
@@ -84,6 +84,7 @@ pub use publish::output::{Output, OutputCapacity, WaitStage};
 pub use queue::failures::{Failures, Repeated};
 pub use queue::page::{Cold, LoadError, Page, PageError};
 pub use queue::totals::Totals;
+pub use queue::usage::IndexUsage;
 pub use queue::{
     AmqpOverflow, Backoff, BadValue, DeadLetters, Leaving, Left, Overflow, POLICIES, Policy,
     PolicyForm, PolicyValue, QueueCounts, QueueOptions, QueuePolicies, QueueType,
@@ -99,7 +100,7 @@ pub use setting::home::{HOME_FORMAT, Handled, Home, HomeChange};
 pub use setting::policy::WRITTEN_FORMAT;
 pub use setting::push::Push;
 pub use setting::rule::{AppliedPolicies, ApplyTo, PolicyRule};
-pub use snapshot::{OUTDATED, RestoreError, Snapshot};
+pub use snapshot::{EXTENDED_SNAPSHOT_FORMAT, OUTDATED, RestoreError, Snapshot};
 pub use state::dedup::DEDUP_KEYS_MAX;
 pub use state::denial::{Denial, LastDenial};
 pub use state::plan::Plan;

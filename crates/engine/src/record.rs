@@ -271,6 +271,30 @@ pub enum Record<'a> {
     },
 }
 
+impl Record<'_> {
+    /// Splits a record about several messages into two that have the same effect together.
+    pub fn halves(&self) -> Option<[Self; 2]> {
+        fn halves<T>(all: &[T]) -> Option<[&[T]; 2]> {
+            (all.len() > 1).then(|| all.split_at(all.len() / 2).into())
+        }
+        match *self {
+            Self::Settled { queue, cause, ranges } => {
+                Some(halves(ranges)?.map(|ranges| Self::Settled { queue, cause, ranges }))
+            }
+            Self::Acked { each } => {
+                let parts = halves(each.0.as_chunks::<{ Acked::EACH_BYTES }>().0)?;
+                Some(parts.map(|part| Self::Acked { each: Acked(part.as_flattened()) }))
+            }
+            Self::Returned { queue, cause, time_ms, messages, text, note } => {
+                let part =
+                    |messages| Self::Returned { queue, cause, time_ms, messages, text, note };
+                Some(halves(messages)?.map(part))
+            }
+            _ => None,
+        }
+    }
+}
+
 /// Queues and a message of each as they lie in a record: 4 and 8 little-endian bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Acked<'a>(&'a [u8]);

@@ -162,7 +162,7 @@ catalog! {
     610 TooManyUnauthenticated "too-many-unauthenticated" Connection Later "too many unauthenticated connections from this source" "log in sooner, or open fewer connections at a time";
     611 ConnectionMemory "connection-memory" Connection Later "the connection exceeded its memory limit" "spread the work across more connections";
     612 NamespaceQuota "namespace-quota" Nothing Later "the namespace has reached its quota of {}" "raise the quota, or remove what the namespace no longer needs" | "the namespace has reached a quota";
-    613 MemoryAlarm "memory-alarm" Nothing Later "publishing is blocked because the broker is low on memory" "consume messages, then publish again";
+    613 MemoryAlarm "memory-alarm" Nothing Later "publishing is blocked because the broker is low on memory" "run `courant explain` to find the cause, then publish again";
     614 TooManyRequests "too-many-requests" Nothing Later "too many requests per second" "wait a second, or send more messages per request";
     700 LogPoisoned "log-poisoned" Nothing Later "the write-ahead log has failed, so nothing can be confirmed" "check the server log, fix the storage problem, and restart the broker";
     701 Closing "closing" Connection Later "the broker is shutting down" "reconnect later";

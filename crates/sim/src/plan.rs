@@ -153,6 +153,8 @@ impl Draw {
             sync_ms: self.pick(&[1, 1, 4, 10]),
             has_small_segments: self.chance(50),
             has_small_cache: self.chance(30),
+            // Its own dice leave the rest of each seed's plan as it is.
+            has_small_index: self.dice.of(2).chance(60),
         }
     }
 

@@ -271,6 +271,17 @@ impl Pipeline {
         self.shared.tail.read().unwrap_or_else(PoisonError::into_inner).find(lane, seq)
     }
 
+    /// See [`Store::cache_bytes`](crate::Store::cache_bytes).
+    #[must_use]
+    pub fn cache_bytes(&self) -> usize {
+        self.shared.tail.read().unwrap_or_else(PoisonError::into_inner).held_bytes()
+    }
+
+    /// See [`Store::free_cache`](crate::Store::free_cache).
+    pub fn free_cache(&self) {
+        self.shared.tail.write().unwrap_or_else(PoisonError::into_inner).evict(0, drop);
+    }
+
     /// Commits, seals and joins; a pipeline that was never started is only marked as closed.
     pub fn close(&self) -> Result<(), CloseError> {
         let thread = platform::lock_held_across_waits(&self.thread);

@@ -175,6 +175,14 @@ pub trait Store: Send + Sync {
     /// [`Batch::find`].
     fn cached(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Batch>, Offset)>;
 
+    /// Returns the memory of the batches that [`Self::cached`] finds and that could be freed.
+    fn cache_bytes(&self) -> usize {
+        0
+    }
+
+    /// Frees all cached batches but the newest.
+    fn free_cache(&self) {}
+
     /// Appends the body of a committed frame to `into`, read from file, with its checksums
     /// verified. On an error `into` is as before. Not for a network thread: it waits for the disk.
     fn read(&self, lane: LaneId, seq: Seq, into: &mut Vec<u8>) -> Result<(), ReadError>;

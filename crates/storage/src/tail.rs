@@ -31,7 +31,7 @@ impl Tail {
     }
 
     /// Adds the newest batch and hands out, through `evicted`, those that no longer fit.
-    pub(crate) fn push(&mut self, batch: &Arc<Batch>, mut evicted: impl FnMut(Arc<Batch>)) {
+    pub(crate) fn push(&mut self, batch: &Arc<Batch>, evicted: impl FnMut(Arc<Batch>)) {
         for lane in batch.lanes() {
             let Some((_, last)) = batch.span(lane) else { continue };
             if let Some(tail) = self.lanes.iter_mut().find(|tail| tail.lane == lane) {
@@ -43,7 +43,16 @@ impl Tail {
         }
         self.held_bytes += batch.capacity_bytes();
         self.batches.push_back(Arc::clone(batch));
-        while self.held_bytes > self.bytes_max && self.batches.len() > 1 {
+        self.evict(self.bytes_max, evicted);
+    }
+
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    /// Hands out the oldest batches until the others fit into `bytes_max`.
+    pub(crate) fn evict(&mut self, bytes_max: usize, mut evicted: impl FnMut(Arc<Batch>)) {
+        while self.held_bytes > bytes_max && self.batches.len() > 1 {
             let Some(oldest) = self.batches.pop_front() else { return };
             self.held_bytes -= oldest.capacity_bytes();
             for tail in &mut self.lanes {

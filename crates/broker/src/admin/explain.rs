@@ -292,7 +292,9 @@ impl ShardSession {
             let sentence = format!("The broker is not ready: {}.", self.shard.progress_problem()?);
             return Some(Finding::new(sentence, "courant health"));
         };
-        Some(Finding::new(format!("An alarm is raised: {}.", refusal.summary()), "courant stats"))
+        let (summary, problem) = (refusal.summary(), self.shard.memory_problem());
+        let sentence = format!("An alarm is raised: {summary}. The broker reports that {problem}.");
+        Some(Finding::new(sentence, "courant stats"))
     }
 }
 

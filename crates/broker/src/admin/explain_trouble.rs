@@ -7,6 +7,7 @@ use crate::admin::overview::{STUCK_MAX, SortBy, Stuck};
 use crate::error::Refused;
 use crate::jobs::sample::diagnosis::{Outcomes, Trouble};
 use crate::jobs::sample::{Rates, Row};
+use crate::memory::parts;
 use crate::session::Session;
 use crate::session::local::ShardSession;
 use courant_engine::{
@@ -24,6 +25,9 @@ impl Session {
             all.push(Finding::new(format!("Cluster: {problem}."), "courant cluster status"));
         }
         all.extend(overview.problems.iter().map(|it| Finding::new(format!("Broker: {it}."), "")));
+        if overview.problems.iter().any(|it| parts::problems().any(|known| known == *it)) {
+            all.extend(Box::pin(self.explain_memory()).await);
+        }
         all.extend(self.local().explain_logins());
         all.extend(Box::pin(self.explain_schedules()).await);
         for Stuck { queue, finding: Finding { sentence, command } } in &overview.stuck {

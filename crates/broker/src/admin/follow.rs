@@ -349,7 +349,11 @@ impl Call for EndDelay<'_> {
     async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, message } = self;
         let id = session.shard.lock().engine.queue_to_read(session.id, queue)?;
-        if session.step(|engine, effects| engine.end_retry_delay(id, message.seq, effects))? {
+        let has_ended = session.step_with_pages(|engine, effects| {
+            let is_loaded = engine.is_loaded(id, message.seq, effects);
+            Ok(is_loaded.then(|| engine.end_retry_delay(id, message.seq, effects)))
+        });
+        if has_ended.await? {
             return Ok(vec![Ok(())]);
         }
         if queue.starts_with(DELAYED) {

@@ -51,6 +51,8 @@ pub struct Metrics {
     pub denials: BTreeMap<(&'static str, &'static str), u64>,
     /// The number of dropped messages by reason.
     pub drops: BTreeMap<&'static str, u64>,
+    /// The estimated bytes of each part of the broker's memory, such as `queue_index`.
+    pub memory: BTreeMap<&'static str, u64>,
     /// The time from accepting a durable message until it is on disk.
     pub confirm_latency: Histogram,
     /// The time from accepting a message until a queue delivers it.
@@ -98,6 +100,9 @@ impl Metrics {
                 Loss::Dropped { reason } => metrics.drops.insert(reason, count),
             };
         }
+        metrics
+            .memory
+            .extend(shard.memory.parts.lock().iter().map(|(part, bytes)| (part.as_str(), bytes)));
         let state = shard.lock();
         for outbox in state.engine.all_connections().filter_map(|id| state.outbox_of(id)) {
             *metrics.connections.entry(outbox.client.door).or_default() += 1;

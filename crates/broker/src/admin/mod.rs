@@ -24,6 +24,7 @@ pub(crate) mod handlers;
 mod json_escapes;
 pub(crate) mod list;
 pub(crate) mod lookups;
+pub(crate) mod memory;
 pub(crate) mod metrics;
 pub(crate) mod moving;
 pub(crate) mod overview;

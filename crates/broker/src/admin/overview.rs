@@ -28,6 +28,7 @@ const LOG_FAILED: &str = "the write-ahead log has failed: check the server's log
                           then restart the server";
 const DATABASE_UNAVAILABLE: &str =
     "the database is unavailable, so publishers wait: check the server's log for the cause";
+/// Release 0.4.0 has one text for all memory alarms.
 const MEMORY_LOW: &str = "memory is low: consume messages, or raise limits.memory_max_bytes";
 const DISK_LOW: &str = "the disk is nearly full: consume messages, or free some space";
 const SHUTTING_DOWN: &str = "the broker is shutting down";
@@ -35,7 +36,7 @@ const CLOCK_SET_BACK: &str =
     "schedules are waiting because the clock was set back: see `courant schedule ls`";
 /// The problems in the overview that do not fail a health check.
 pub const NOTICES: [&str; 2] = [CLOCK_SET_BACK, crate::push::DRILL];
-/// All problems that a shard can have.
+/// The problems that a shard can have, in addition to those of [`crate::memory::parts`].
 pub(crate) const PROBLEMS: [&str; 7] = [
     LOG_FAILED,
     DATABASE_UNAVAILABLE,
@@ -214,7 +215,7 @@ impl Shard {
         let on = self.alarms.on();
         for alarm in Alarm::ALL.into_iter().filter(|alarm| on.has(*alarm)) {
             problems.push(match alarm {
-                Alarm::Memory => MEMORY_LOW,
+                Alarm::Memory => self.memory_problem(),
                 Alarm::Disk => DISK_LOW,
             });
         }

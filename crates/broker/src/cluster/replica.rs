@@ -108,6 +108,9 @@ impl Replica {
         let store = Arc::new(ReplicatedStore::follower(Arc::clone(&shared)));
         let clock = Clock::start(options.clocks(), Keeper::Disk(disk), replayed.last_stamp_ms);
         let shard = Arc::new(Shard::new(SHARD, engine, replayed.last_seq, store, clock));
+        let peers = Arc::clone(&shared.peers);
+        let _ = shard.pushes.format_check.set(Box::new(move |format| peers.check_format(format)));
+        shard.set_limits(&options.limits);
         let shutdown = Arc::<Shutdown>::default();
         let upkeep = Upkeep::new(Arc::clone(&shard), Arc::clone(&shutdown), &options, &replayed);
         let (of, until) = (Arc::clone(&shard), Arc::clone(&shutdown));

@@ -239,6 +239,15 @@ impl Store for ReplicatedStore {
         self.pipeline().map_or(0, Pipeline::in_flight_bytes)
     }
 
+    fn cache_bytes(&self) -> usize {
+        self.pipeline().map_or(0, Pipeline::cache_bytes) + self.wal().cache_bytes()
+    }
+
+    fn free_cache(&self) {
+        self.pipeline().into_iter().for_each(Pipeline::free_cache);
+        self.wal().free_cache();
+    }
+
     fn cached(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Batch>, Offset)> {
         let recent = self.pipeline().and_then(|pipeline| pipeline.cached(lane, seq));
         recent.or_else(|| self.wal().cached(lane, seq))

@@ -23,6 +23,7 @@ pub(super) fn decoded(seen: &Seen<'_>, scratch: &mut Scratch) -> RecordSeen {
         (Page::KIND, _) => "snapshot-page",
         (Page::KIND_WITH_DEADLINES, _) => "snapshot-page-with-deadlines",
         (Page::KIND_WITH_MORE, _) => "snapshot-page-with-more",
+        (Page::KIND_EXTENDED, _) => "snapshot-page-extended",
         (codec::SNAPSHOT_ROOT, _) => "snapshot-root",
         (_, Some(name)) => {
             match codec::decode((kind, version), (seq.0, body_len), head, scratch) {

@@ -9,6 +9,7 @@ use crate::stats::alarm::{Alarm, AlarmSet};
 use courant_engine::Name;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The interval between checks.
@@ -17,10 +18,15 @@ pub(crate) const LOOK: Duration = Duration::from_secs(1);
 /// The size of a WAL segment on a large volume. The free space shrinks in steps of this size.
 const SEGMENT_BYTES: u64 = 64 << 20;
 
+/// The percentage of a resource limit at which the memory alarm is raised, whatever its threshold.
+const LIMIT_PERCENT: u64 = 70;
+
 /// The result of one check.
 #[derive(Debug, Clone, Copy, Default)]
 struct Found {
     used_bytes: u64,
+    /// The memory that a resource limit of the process counts, and that limit.
+    limited_bytes: Option<(u64, u64)>,
     /// `None` if the free space is unknown.
     free_bytes: Option<u64>,
     volume_bytes: u64,
@@ -91,6 +97,10 @@ impl Watch {
         Stats::set(&stats.disk_free_bytes, found.free_bytes.unwrap_or(0));
         let before = alarms.on();
         let now = self.judge(before, found);
+        if now.has(Alarm::Memory) {
+            shard.store.free_cache();
+        }
+        shard.limit_route_caches();
         // An alarm that a publisher raised may have cleared already, and that publisher must be
         // notified.
         if now == before && now == self.known {
@@ -106,7 +116,7 @@ impl Watch {
                 Alarm::Disk => &stats.disk_alarm_since,
             };
             Stats::set(since, if now.has(alarm) { clock.wall_ms() } else { 0 });
-            log(alarm, now.has(alarm), found);
+            log(&shard, alarm, now.has(alarm), found);
         }
         self.tell();
     }
@@ -114,11 +124,13 @@ impl Watch {
     fn find(&self) -> Found {
         let shard = &self.shard;
         let transient_bytes = shard.lock().transient.bytes();
+        shard.measure_memory(self.budget.held());
         let held = shard.held_bytes(transient_bytes, self.budget.held());
         let used_bytes = held.max(memory::resident_bytes().unwrap_or(0));
         let space = shard.store.space();
         Found {
             used_bytes,
+            limited_bytes: memory::limited_bytes(),
             free_bytes: space.map(|it| it.available),
             volume_bytes: space.map_or(0, |it| it.total),
             is_full: shard.store.is_nearly_full(),
@@ -167,7 +179,12 @@ impl Watch {
         let is_short = is_below(alarms.is_below_disk_threshold(), found.free_bytes, least);
         let mut now = AlarmSet::default();
         let was_above = before.has(Alarm::Memory);
-        now.set(Alarm::Memory, is_above(was_above, found.used_bytes, max));
+        let is_near =
+            |(used, limit): (u64, u64)| is_above(was_above, used, limit / 100 * LIMIT_PERCENT);
+        let is_low = is_above(was_above, found.used_bytes, max);
+        let is_near_rlimit = !is_low && found.limited_bytes.is_some_and(is_near);
+        self.shard.memory.is_near_rlimit.store(is_near_rlimit, Ordering::Relaxed);
+        now.set(Alarm::Memory, is_low || is_near_rlimit);
         now.set(Alarm::Disk, is_short || found.is_full);
         let Found { used_bytes, free_bytes, volume_bytes, .. } = found;
         self.first_used_bytes =
@@ -191,13 +208,13 @@ impl Watch {
     }
 }
 
-fn log(alarm: Alarm, is_on: bool, found: Found) {
+fn log(shard: &Shard, alarm: Alarm, is_on: bool, found: Found) {
     let Found { used_bytes, free_bytes, is_full, .. } = found;
     match (alarm, is_on) {
         (Alarm::Memory, true) => tracing::warn!(
             used_bytes,
-            "memory alarm raised, so publishing is blocked; consume messages, or raise \
-             limits.memory_max_bytes"
+            "memory alarm raised, so publishing is blocked; {}",
+            shard.memory_problem()
         ),
         (Alarm::Memory, false) => tracing::info!(used_bytes, "memory alarm cleared"),
         (Alarm::Disk, true) => tracing::warn!(

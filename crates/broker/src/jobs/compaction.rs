@@ -1,14 +1,17 @@
 //! Keeps the WAL short by writing snapshots and reclaiming space. It also evicts chunks of long
-//! queues and scrubs for corruption. This one thread blocks on disk I/O, and nothing waits for it.
+//! queues and scrubs for corruption. This one thread blocks on disk I/O. Publishers wait for it
+//! only if the queue index is full.
 //!
 //! A pass runs every 250 ms:
 //! 1. Write a snapshot if one is due. That is the case if enough has been appended since the last
 //!    one, if less has been appended and some time has passed, if messages were acknowledged and
-//!    the broker is idle, if the disk is full, or if part of the last snapshot is corrupt.
-//! 2. Reclaim space if there has been an ack or a snapshot since the last attempt. This takes at
+//!    the broker is idle, if the queue index has to be saved so that it can leave memory, if many
+//!    pages would have to be loaded to replay the WAL, if the disk is full, or if part of the last
+//!    snapshot is corrupt.
+//! 2. Evict queue entries from memory.
+//! 3. Reclaim space if there has been an ack or a snapshot since the last attempt. This takes at
 //!    most 2% of the time, except that the pause between attempts never exceeds 20 s. In a
 //!    database, where space is scarcer, it takes at most 10%.
-//! 3. Evict chunks of long queues from memory.
 //! 4. If the broker is idle, check part of the WAL for corruption.
 //! 5. If the wall clock has been set, store a new clock reading.
 //!
@@ -22,7 +25,7 @@ use crate::options::Options;
 use crate::shard::Shard;
 use crate::shard::ack_batch::KEPT_BYTES;
 use crate::stats::Stats;
-use courant_engine::{Cold, LiveCursor, Living};
+use courant_engine::{Cold, EXTENDED_SNAPSHOT_FORMAT, LiveCursor, Living, Page};
 use courant_storage::{
     AppendError, LaneId, Purpose, ReadError, Reclaimed, Seq, Store, Ticket, Urgency,
 };
@@ -51,8 +54,12 @@ const DATABASE_DUE_SNAPSHOTS: u64 = 3;
 /// The longest pause. Without it, a pass that rewrote gigabytes or ran on a busy machine would
 /// delay the next one for minutes.
 const PAUSE_MS_MAX: u64 = 20_000;
-/// The size that a snapshot page counts as, which is that of a chunk's entries.
-const PAGE_BYTES: u32 = 32 << 10;
+/// A snapshot is due when this part of the index's budget is unsaved.
+const DUE_UNSAVED_SHARES: u64 = 2;
+/// Loaded pages after which a snapshot is due, because a replay may have to load them again.
+const DUE_LOADS: u64 = 8_000;
+/// Snapshots use the extended format once the index has taken this part of its budget.
+const EXTENDED_SHARES: u64 = 8;
 /// The bytes that are scrubbed per idle second.
 const SCRUB_BYTES: u64 = 8 << 20;
 const SCRUB_MS: u64 = 1_000;
@@ -70,7 +77,8 @@ pub(crate) struct Upkeep {
     shard: Arc<Shard>,
     shutdown: Arc<Shutdown>,
     segment_bytes: u64,
-    chunk_bytes_max: u64,
+    /// The number of loaded pages at the last snapshot.
+    loads: u64,
     /// The next free seq of the state lane.
     next_page: u64,
     /// The counts of appended bytes and freeing records at this run's last snapshot.
@@ -81,6 +89,8 @@ pub(crate) struct Upkeep {
     snapshot_bytes: u64,
     /// Whether the disk was full at the last attempt to write a snapshot.
     was_full: bool,
+    /// Whether that attempt was abandoned.
+    has_failed: bool,
     /// The count of freeing records when space was last reclaimed. `None` forces a new attempt.
     reclaimed_at: Option<u64>,
     since_reclaim: Stopwatch,
@@ -99,17 +109,19 @@ impl Upkeep {
         replayed: &Replayed,
     ) -> Self {
         let now = Stopwatch::start();
+        Stats::set(&shard.memory.index_bytes_max, options.chunk_bytes_max);
         Self {
             shard,
             shutdown,
             segment_bytes: options.segment_bytes,
-            chunk_bytes_max: options.chunk_bytes_max,
+            loads: 0,
             next_page: replayed.next_page,
             appended: 0_u64.wrapping_sub(replayed.bytes),
             freeing: None,
             since_snapshot: now,
             snapshot_bytes: 0,
             was_full: false,
+            has_failed: false,
             reclaimed_at: None,
             since_reclaim: now,
             reclaim_pause_ms: PAUSE_MS,
@@ -147,14 +159,10 @@ impl Upkeep {
             pace.is_exhausted = usage.left_bytes.is_some_and(|bytes| bytes < KEPT_BYTES);
         }
         self.note_forgotten_keys(forgotten);
-        if self.is_snapshot_due() {
-            // An abandoned snapshot is retried in the next pass.
-            let _ = self.snapshot();
-        }
+        self.snapshot_and_evict(self.is_snapshot_due());
         if self.is_reclaim_due() {
             self.reclaim();
         }
-        self.evict();
         self.scrub();
         self.shard.clock.keep();
     }
@@ -166,6 +174,46 @@ impl Upkeep {
     /// Returns true if a snapshot would allow space to be reclaimed.
     fn would_free(&self) -> bool {
         self.freeing != Some(self.freeing_now())
+    }
+
+    /// Writes a snapshot if one is due or the index needs one, and then evicts entries.
+    fn snapshot_and_evict(&mut self, is_due: bool) {
+        self.choose_format();
+        if is_due || self.is_index_due() {
+            // An abandoned snapshot is retried in a later pass.
+            self.has_failed = self.snapshot().is_err();
+        }
+        self.shard.evict();
+    }
+
+    /// Lets snapshots use the extended format once the index needs it.
+    fn choose_format(&self) {
+        let shard = &*self.shard;
+        let threshold = Stats::get(&shard.memory.index_bytes_max) / EXTENDED_SHARES;
+        let is_needed = {
+            let engine = &mut shard.lock().engine;
+            !engine.has_extended_snapshots() && engine.index_usage().entries > threshold
+        };
+        // A snapshot can be copied to any member of a cluster, so all must be able to read it.
+        let may_extend = || match shard.pushes.format_check.get() {
+            Some(check) => check(EXTENDED_SNAPSHOT_FORMAT).is_ok(),
+            None => !shard.is_replicated(),
+        };
+        if is_needed && may_extend() {
+            shard.lock().engine.extend_snapshots();
+        }
+    }
+
+    fn is_index_due(&self) -> bool {
+        let (unsaved, loads) = {
+            let engine = &mut self.shard.lock().engine;
+            (engine.index_usage().unsaved, engine.loaded_pages().wrapping_sub(self.loads))
+        };
+        let is_paced = (self.has_failed || self.shard.store.usage().is_full)
+            && self.since_snapshot.passed_ms() < PAUSE_MS;
+        !is_paced
+            && (unsaved > self.shard.index_budget() / DUE_UNSAVED_SHARES
+                || loads > DUE_LOADS && self.would_free())
     }
 
     fn is_snapshot_due(&self) -> bool {
@@ -208,6 +256,7 @@ impl Upkeep {
         let is_mended = shard.is_mended.swap(false, Ordering::AcqRel);
         let (made, freeing) = {
             let mut state = shard.lock_intact().map_err(|_| GivenUp)?;
+            self.loads = state.engine.loaded_pages();
             let made = state.engine.snapshot(&mut self.next_page);
             ((made, state.applied_seq), state.freeing)
         };
@@ -244,6 +293,7 @@ impl Upkeep {
                 );
                 return Err(GivenUp);
             }
+            writing.next_pages().try_for_each(|page| self.merge(page))?;
             let mut append = |open: &mut _| writing.append(open);
             match store.append(Urgency::Soon, Purpose::Upkeep, &mut append) {
                 Ok(ticket) => self.await_committed(ticket)?,
@@ -255,6 +305,28 @@ impl Upkeep {
             }
         }
         Ok(())
+    }
+
+    /// Completes a new page with the entries that only the chunk's earlier page has. A corrupt page
+    /// is rebuilt for the next snapshot.
+    fn merge(&self, page: &mut Page) -> Result<(), GivenUp> {
+        let (shard, mut bytes) = (&*self.shard, Vec::new());
+        let Some(source) = page.source().map(|cold| cold.page) else { return Ok(()) };
+        let why = match fetch(&*shard.store, state_lane(shard.number), source, &mut bytes) {
+            Ok(()) => match page.merge(&bytes) {
+                Ok(()) => return Ok(()),
+                Err(error) => error.to_string(),
+            },
+            Err(error @ ReadError::Io { .. }) => {
+                tracing::warn!(%error, "cannot finish a snapshot");
+                return Err(GivenUp);
+            }
+            Err(error) => error.to_string(),
+        };
+        if let Some(Err(error)) = page.source().map(|cold| shard.rebuild(cold, &why)) {
+            tracing::warn!(%error, "cannot finish a snapshot");
+        }
+        Err(GivenUp)
     }
 
     /// Returns the store for snapshots, which are not replicated.
@@ -314,6 +386,8 @@ impl Upkeep {
             if !part.more || self.shutdown.is_requested() {
                 break Ok(part);
             }
+            // Reclaiming can take minutes, and the index grows meanwhile.
+            self.snapshot_and_evict(false);
         };
         let (factor, least_ms) = match self.shard.store.database() {
             Some(_) => (DATABASE_PAUSE_FACTOR, 0),
@@ -379,7 +453,7 @@ impl Upkeep {
         }
         let outboxes = {
             let Ok(guard) = shard.lock_intact() else { return false };
-            guard.engine.pages(&mut |page| see(state_lane, Seq(page), PAGE_BYTES));
+            guard.engine.pages_with_sizes(&mut |page, bytes| see(state_lane, Seq(page), bytes));
             guard.outboxes()
         };
         for outbox in outboxes {
@@ -399,7 +473,7 @@ impl Upkeep {
         let shard = &*self.shard;
         page.clear();
         let why = match fetch(&*shard.store, state_lane(shard.number), cold.page, page) {
-            Ok(()) => match cold.decode(page, &mut |seq, size, _| see(seq, size)) {
+            Ok(()) => match cold.frames(page, see) {
                 Ok(()) => return Ok(()),
                 Err(error) => error.to_string(),
             },
@@ -409,12 +483,8 @@ impl Upkeep {
         for (seq, size, _) in shard.rebuild(cold, &why)? {
             see(seq, size);
         }
+        cold.resident_frames(see);
         Ok(())
-    }
-
-    fn evict(&self) {
-        let left = self.shard.lock().engine.evict(self.chunk_bytes_max);
-        Stats::set(&self.shard.stats.chunk_bytes, left);
     }
 
     /// Checks part of the WAL for corruption if the broker is idle.
@@ -450,9 +520,10 @@ impl Upkeep {
 impl Upkeep {
     /// Writes a snapshot now and reclaims all possible space.
     pub(crate) fn force(&mut self) -> bool {
+        self.choose_format();
         let is_done = self.snapshot().is_ok();
         self.reclaim();
-        self.evict();
+        self.shard.evict();
         is_done
     }
 }

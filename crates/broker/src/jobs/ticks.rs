@@ -21,6 +21,7 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
         if since_tick.passed_ms() >= TICK_MS {
             since_tick = Stopwatch::start();
             shard.tick();
+            shard.check_index(&mut shard.lock());
             shard.check_progress();
             shard.losses.write_due(shard.clock.now_ms());
         }

@@ -41,7 +41,17 @@ pub(crate) fn take_in(
     (found, why): (&[Found], &str),
     effects: &mut Effects,
 ) {
-    let Some(rebuilt) = engine.rebuild_page(page, found, effects) else { return };
+    let Some(rebuilt) = engine.rebuild_page(page, found, effects) else {
+        if engine.cold(page).is_some() {
+            tracing::error!(
+                page,
+                error = why,
+                "cannot rebuild a corrupt queue page yet, so its messages wait; if this continues \
+                 after a restart, restore a backup"
+            );
+        }
+        return;
+    };
     let (queue, before, now) = (rebuilt.queue.as_str(), rebuilt.alive_before, rebuilt.alive);
     if rebuilt.is_known {
         tracing::warn!(

@@ -13,8 +13,8 @@ use courant_engine::{Effects, Engine, Record};
 use courant_storage::{Frame, LaneId, ReadError, Store};
 use std::ops::ControlFlow;
 
-/// The number of pages that are loaded before chunks are evicted again.
-const INSTALLS_MAX: u32 = 256;
+/// The most pages that are loaded for one record. One that needs more is applied in parts.
+const PAGES_MAX: usize = 8;
 /// The number of records between clock checks.
 const RECORDS_PER_LOOK: u64 = 1 << 14;
 const PROGRESS_MS: u64 = 1_000;
@@ -45,6 +45,10 @@ pub(crate) fn replay(
 ) -> Result<(Engine, Replayed), OpenError> {
     let (mut engine, replayed) = restore(store, shard)?;
     let mut replay = Replay::new(shard, entries_bytes_max, replayed);
+    for page in engine.pages_for_counts() {
+        engine.make_room(entries_bytes_max);
+        replay.install(&mut engine, store, page)?;
+    }
     let (mut failed, mut watch) = (None, Stopwatch::start());
     store.scan(&mut |frame| {
         if let Err(error) = replay.take(&mut engine, store, &frame) {
@@ -112,7 +116,6 @@ pub(crate) struct Replay {
     effects: Effects,
     scratch: Scratch,
     page: Vec<u8>,
-    installs: u32,
     pub(crate) replayed: Replayed,
     /// The number of records that may have freed space.
     pub(crate) freeing: u64,
@@ -121,7 +124,7 @@ pub(crate) struct Replay {
 impl Replay {
     pub(crate) fn new(shard: u16, entries_bytes_max: u64, replayed: Replayed) -> Self {
         let (effects, scratch, page) = (Effects::default(), Scratch::default(), Vec::new());
-        Self { shard, entries_bytes_max, effects, scratch, page, installs: 0, replayed, freeing: 0 }
+        Self { shard, entries_bytes_max, effects, scratch, page, replayed, freeing: 0 }
     }
 
     /// Applies one frame, after loading the pages that it needs from `store`.
@@ -159,18 +162,27 @@ impl Replay {
         if engine.defer_policy(&record) {
             return Ok(());
         }
-        for page in engine.pages_for(&record) {
-            self.install(engine, store, page)?;
-        }
-        engine.apply(&record, &mut self.effects);
+        self.apply(engine, store, &record)?;
         self.freeing += u64::from(frees_space(&record));
         drop(engine.take_remains());
-        self.effects.clear();
         self.scratch = scratch;
-        if self.installs > INSTALLS_MAX {
-            self.installs = 0;
-            engine.evict(self.entries_bytes_max);
+        Ok(())
+    }
+
+    fn apply(
+        &mut self,
+        engine: &mut Engine,
+        store: &dyn Store,
+        record: &Record<'_>,
+    ) -> Result<(), OpenError> {
+        engine.make_room(self.entries_bytes_max);
+        let pages = engine.pages_for(record);
+        if let Some(halves) = record.halves().filter(|_| pages.len() > PAGES_MAX) {
+            return halves.iter().try_for_each(|half| self.apply(engine, store, half));
         }
+        pages.into_iter().try_for_each(|page| self.install(engine, store, page))?;
+        engine.apply(record, &mut self.effects);
+        self.effects.clear();
         Ok(())
     }
 
@@ -181,7 +193,6 @@ impl Replay {
         store: &dyn Store,
         page: u64,
     ) -> Result<(), OpenError> {
-        self.installs += 1;
         self.page.clear();
         let why = match fetch(store, state_lane(self.shard), page, &mut self.page) {
             Ok(()) => match engine.install_page(page, &self.page, &mut self.effects) {

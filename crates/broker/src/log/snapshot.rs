@@ -21,8 +21,9 @@
 
 use crate::error::OpenError;
 use crate::log::codec;
-use courant_engine::{Engine, Page, Snapshot};
+use courant_engine::{EXTENDED_SNAPSHOT_FORMAT, Engine, Page, Snapshot};
 use courant_storage::{FrameMeta, LaneId, OpenBatch, ReadError, Seq, Store};
+use std::collections::VecDeque;
 
 /// The size of one part of a root, and of one append.
 const PIECE_BYTES: usize = 1 << 20;
@@ -53,7 +54,11 @@ pub(crate) struct Writing {
     /// The seq of the last record of the data lane that it covers.
     pub(crate) covers: u64,
     snapshot: Snapshot,
-    /// The number of frames that were appended: first the pages, then the parts of the root.
+    /// The pages that have not been appended.
+    pages: VecDeque<Page>,
+    /// The number of all pages, and the seq of the first one or 0.
+    all_pages: (usize, u64),
+    /// The number of the root's parts that were appended.
     done: usize,
     /// Bytes of what is still to be appended.
     left_bytes: usize,
@@ -66,14 +71,26 @@ impl Writing {
     /// root.
     pub(crate) fn new(
         (shard, term, stamp_ms): (u16, u64, u64),
-        (snapshot, covers): (Snapshot, u64),
+        (mut snapshot, covers): (Snapshot, u64),
         next_seq: &mut u64,
     ) -> Self {
         let root_seq = *next_seq;
         let pages_bytes: usize = snapshot.pages.iter().map(Page::size).sum();
         let left_bytes = pages_bytes + COPIES * snapshot.root.len();
-        let writing =
-            Self { shard, term, stamp_ms, covers, snapshot, done: 0, left_bytes, root_seq };
+        let pages = VecDeque::from(std::mem::take(&mut snapshot.pages));
+        let all_pages = (pages.len(), pages.front().map_or(0, |page| page.number));
+        let writing = Self {
+            shard,
+            term,
+            stamp_ms,
+            covers,
+            snapshot,
+            pages,
+            all_pages,
+            done: 0,
+            left_bytes,
+            root_seq,
+        };
         *next_seq += (COPIES * writing.parts()) as u64;
         writing
     }
@@ -85,7 +102,7 @@ impl Writing {
 
     /// Returns the number of pages and the size of the root.
     pub(crate) fn size(&self) -> (usize, usize) {
-        (self.snapshot.pages.len(), self.snapshot.root.len())
+        (self.all_pages.0, self.snapshot.root.len())
     }
 
     /// Bytes of what is still to be appended.
@@ -95,29 +112,41 @@ impl Writing {
 
     /// Returns true if everything was appended.
     pub(crate) fn is_done(&self) -> bool {
-        self.done == self.snapshot.pages.len() + COPIES * self.parts()
+        self.done == COPIES * self.parts()
+    }
+
+    /// Returns the pages of the next piece. Each has to be merged with its source, if it has one.
+    pub(crate) fn next_pages(&mut self) -> impl Iterator<Item = &mut Page> {
+        let count = self.piece_len();
+        self.pages.iter_mut().take(count)
+    }
+
+    fn piece_len(&self) -> usize {
+        let mut bytes = 0;
+        let fits = |page: &&Page| {
+            bytes += page.size();
+            bytes - page.size() < PIECE_BYTES
+        };
+        self.pages.iter().take_while(fits).count()
     }
 
     /// Appends the next piece.
     pub(crate) fn append(&mut self, open: &mut OpenBatch) {
-        let mut bytes = 0;
-        while bytes < PIECE_BYTES
-            && let Some(page) = self.snapshot.pages.get(self.done)
-        {
-            let before = open.len_bytes();
+        if self.snapshot.is_extended() {
+            open.needs_folder_version(EXTENDED_SNAPSHOT_FORMAT);
+        }
+        if self.pages.is_empty() {
+            return self.append_part(open);
+        }
+        for page in self.pages.drain(..self.piece_len()) {
             let meta = meta(self.shard, page.kind(), page.number, self.term);
             open.push_with(meta, |_| {}, |out| page.encode(out));
-            bytes += open.len_bytes() - before;
             self.left_bytes -= page.size();
-            self.done += 1;
-        }
-        if bytes == 0 {
-            self.append_part(open);
         }
     }
 
     fn append_part(&mut self, open: &mut OpenBatch) {
-        let (part, parts) = (self.done - self.snapshot.pages.len(), self.parts());
+        let (part, parts) = (self.done, self.parts());
         let bytes = self.snapshot.root.chunks(PIECE_BYTES).nth(part % parts).unwrap_or_default();
         self.left_bytes -= bytes.len();
         let left = u32::try_from(COPIES * parts - part - 1).unwrap_or(u32::MAX) | TWICE;
@@ -126,8 +155,7 @@ impl Writing {
             |head| {
                 head.extend_from_slice(&u32::try_from(part).unwrap_or(u32::MAX).to_le_bytes());
                 head.extend_from_slice(&u32::try_from(parts).unwrap_or(u32::MAX).to_le_bytes());
-                let first_page = self.snapshot.pages.first().map_or(0, |page| page.number);
-                head.extend_from_slice(&first_page.to_le_bytes());
+                head.extend_from_slice(&self.all_pages.1.to_le_bytes());
                 head.extend_from_slice(&self.covers.to_le_bytes());
             },
             |body| {

@@ -2,7 +2,9 @@
 
 pub(crate) mod account;
 pub(crate) mod budget;
+pub(crate) mod parts;
 pub(crate) mod pool;
+pub(crate) mod routes;
 
 #[doc(hidden)]
 pub use pool::{Reservation, SMALL_BYTES_MAX, UserMemory};
@@ -39,6 +41,11 @@ pub fn default_or_part(default_bytes: u64, part: u64) -> u64 {
 /// Returns the resident memory of this process in bytes, or `None` if it is unknown.
 pub fn resident_bytes() -> Option<u64> {
     host().map(Host::resident_bytes).or_else(platform::resident_bytes)
+}
+
+/// Returns the memory that the process's tightest resource limit counts, and that limit.
+pub(crate) fn limited_bytes() -> Option<(u64, u64)> {
+    if host().is_some() { None } else { platform::limited_bytes() }
 }
 
 #[cfg(test)]

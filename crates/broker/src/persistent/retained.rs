@@ -20,6 +20,7 @@ use crate::platform::tasks;
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
 use crate::session::local::publish::{Backpressure, Outgoing, Published};
+use crate::stats::Stats;
 
 /// The most memory that retained messages take, unless the broker has little memory.
 const BYTES_MAX: u64 = 256 << 20;
@@ -168,6 +169,8 @@ impl Retained {
                 let Some(retained) = weak.upgrade() else { return };
                 let Writer { session, replaced } = &mut *retained.writer.lock().await;
                 retained.topics.write().expire(session.session().now_ms());
+                let held = &session.session().local().shard.memory.retained_topic_bytes;
+                Stats::set(held, retained.topics.read().bytes as u64);
                 let _ = remove_committed(session.session(), replaced).await;
             }
         });

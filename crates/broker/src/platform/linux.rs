@@ -7,6 +7,9 @@ use rustix::time::ClockId;
 /// The mount point of the cgroup file system.
 const GROUPS: &str = "/sys/fs/cgroup";
 
+/// The size of a thread's stack.
+const STACK_BYTES: u64 = 2 << 20;
+
 pub(crate) const BOOT_CLOCK: ClockId = ClockId::Boottime;
 
 pub(crate) fn boot_id() -> Option<u128> {
@@ -24,6 +27,22 @@ pub(crate) fn available_bytes() -> u64 {
 
 pub(crate) fn resident_bytes() -> Option<u64> {
     kib(&std::fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
+}
+
+pub(crate) fn limited_bytes() -> Option<(u64, u64)> {
+    let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
+    limited(&limits, &std::fs::read_to_string("/proc/self/status").ok()?)
+}
+
+/// `ulimit -d` counts writable mappings, including whole stacks, but not the program's code.
+/// `ulimit -v` also counts all other mappings, which the heap therefore cannot use. Of the heap,
+/// only the pages in use count here, because the allocator reuses the rest of its mappings.
+fn limited(limits: &str, status: &str) -> Option<(u64, u64)> {
+    let others = kib(status, "VmSize:")?.saturating_sub(kib(status, "VmData:")?);
+    let address_space = number(limits, "Max address space").map(|it| it.saturating_sub(others));
+    let limit = number(limits, "Max data size").into_iter().chain(address_space).min()?;
+    let heap = kib(status, "RssAnon:")? + kib(status, "VmSwap:").unwrap_or(0);
+    Some((heap + number(status, "Threads:")? * STACK_BYTES, limit))
 }
 
 fn machine_bytes() -> u64 {
@@ -79,6 +98,18 @@ mod tests {
         let text = "VmPeak:\t    1234 kB\nVmRSS:\t     567 kB\nRssAnon:\t 5 kB\n";
         assert_eq!(kib(text, "VmRSS:"), Some(567 << 10));
         assert_eq!(kib(text, "VmSwap:"), None);
+    }
+
+    #[test]
+    fn each_limit_is_compared_with_what_it_counts() {
+        let status = "VmSize:\t1048576 kB\nVmData:\t262144 kB\nRssAnon:\t10240 kB\nThreads:\t15\n";
+        let with = |data: &str, address_space: &str| {
+            let limits = format!("Max data size {data} bytes\nMax address space {address_space}\n");
+            limited(&limits, status).map(|(used, limit)| (used >> 20, limit >> 20))
+        };
+        assert_eq!(with("unlimited", "unlimited"), None);
+        assert_eq!(with("536870912", "unlimited"), Some((40, 512)));
+        assert_eq!(with("536870912", "1073741824"), Some((40, 256)));
     }
 
     /// Below a root of its own, files with what is in them.

@@ -17,6 +17,11 @@ pub(crate) fn available_bytes() -> u64 {
     Some(system.total_memory()).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX)
 }
 
+/// macOS does not enforce resource limits on memory.
+pub(crate) fn limited_bytes() -> Option<(u64, u64)> {
+    None
+}
+
 pub(crate) fn resident_bytes() -> Option<u64> {
     thread_local! {
         // The memory alarm calls this often, and each `System` takes a Mach port reference.

@@ -8,6 +8,6 @@ pub mod tasks;
 pub(crate) mod threads;
 
 #[cfg(not(target_os = "macos"))]
-pub(crate) use linux::{BOOT_CLOCK, available_bytes, boot_id, resident_bytes};
+pub(crate) use linux::{BOOT_CLOCK, available_bytes, boot_id, limited_bytes, resident_bytes};
 #[cfg(target_os = "macos")]
-pub(crate) use macos::{BOOT_CLOCK, available_bytes, boot_id, resident_bytes};
+pub(crate) use macos::{BOOT_CLOCK, available_bytes, boot_id, limited_bytes, resident_bytes};

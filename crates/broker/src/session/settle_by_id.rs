@@ -2,7 +2,7 @@
 
 use super::Session;
 use super::call::{Call, Place, Repeat};
-use super::local::{PAGE_PATIENCE, ShardSession, page_loaded};
+use super::local::{ShardSession, page_loaded};
 use crate::limits::SHARD;
 use crate::stats::Stats;
 use courant_engine::queue::chunks::Position;
@@ -154,19 +154,23 @@ impl Call for AreQueued<'_> {
 
     async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, messages } = self;
-        let shard = Arc::clone(&session.shard);
+        let (session_id, mut found) = (session.id, Vec::new());
         let numbers: Vec<_> = messages.iter().map(|id| id.seq).collect();
-        let deadline = tokio::time::Instant::now() + PAGE_PATIENCE;
         loop {
-            let loaded = shard.loaded.notified();
-            let found = shard.update_with(&mut session.touched, |state| {
-                let id = state.engine.queue_of(session.id, Operation::Consume, queue)?;
-                state.engine.are_queued((session.id, id), &numbers, &mut state.effects)
-            })?;
-            if let Some(found) = found? {
+            let part = session.step_with_pages(|engine, effects| {
+                let id = engine.queue_of(session_id, Operation::Consume, queue)?;
+                // The pages of all messages together may not fit into memory.
+                let rest = &numbers[found.len()..];
+                let count =
+                    rest.iter().take_while(|seq| engine.is_loaded(id, **seq, effects)).count();
+                let part = engine.are_queued((session_id, id), &rest[..count], effects)?;
+                Ok(part.filter(|_| count > 0 || rest.is_empty()))
+            });
+            let part = part.await?;
+            found.extend(part);
+            if found.len() == numbers.len() {
                 return Ok(found);
             }
-            tokio::time::timeout_at(deadline, loaded).await.map_err(|_| Refusal::BodyUnreadable)?;
         }
     }
 }

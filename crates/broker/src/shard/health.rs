@@ -15,6 +15,8 @@ const READS_FAIL: &str = "stored messages cannot be read, so their deliveries wa
 const READS_STALL: &str = "a read has not completed for 5 s: check the disk or the database";
 const COMMITS_STALL: &str =
     "a commit has not completed for 5 s, so publishers wait: check the disk or the database";
+const INDEX_STALLS: &str = "the queue index has not been saved for 5 s, so publishers wait: check \
+                            the server's log for the cause, or raise memory.queue_index_bytes";
 
 #[derive(Default)]
 pub(crate) struct Health {
@@ -23,6 +25,7 @@ pub(crate) struct Health {
     running_reads: usize,
     read_ticks: u64,
     failure_ticks_left: u64,
+    index_ticks: u64,
 }
 
 impl Shard {
@@ -53,7 +56,9 @@ impl Shard {
         health.commit_ticks = if is_idle || has_moved { 0 } else { health.commit_ticks + 1 };
         health.read_ticks += u64::from(health.running_reads > 0);
         health.failure_ticks_left = health.failure_ticks_left.saturating_sub(1);
-        let is_new = [health.commit_ticks, health.read_ticks].contains(&STALL_TICKS);
+        health.index_ticks = if self.is_waiting_for_index() { health.index_ticks + 1 } else { 0 };
+        let is_new =
+            [health.commit_ticks, health.read_ticks, health.index_ticks].contains(&STALL_TICKS);
         drop(health);
         if let Some(problem) = self.progress_problem().filter(|_| is_new) {
             tracing::warn!("{problem}");
@@ -67,5 +72,6 @@ impl Shard {
             .then_some(COMMITS_STALL)
             .or((health.read_ticks >= STALL_TICKS).then_some(READS_STALL))
             .or((health.failure_ticks_left > 0).then_some(READS_FAIL))
+            .or((health.index_ticks >= STALL_TICKS).then_some(INDEX_STALLS))
     }
 }

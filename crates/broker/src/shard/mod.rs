@@ -14,6 +14,7 @@ pub(crate) mod extended;
 mod health;
 pub(crate) mod local_log;
 mod lock;
+mod memory;
 pub(crate) mod migration;
 pub(crate) mod phase;
 pub(crate) mod reader;
@@ -54,9 +55,10 @@ use courant_engine::{Engine, Record, Refusal, SessionId};
 use courant_storage::{
     AppendError, FrameMeta, LaneId, OpenBatch, Purpose, Seq, Store, Ticket, Urgency,
 };
+use memory::ShardMemory;
 use phase::Phase;
 use reader::Reader;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::{Notify, watch};
 
@@ -100,8 +102,7 @@ pub(crate) struct Shard {
     pub(crate) auto_declare: AtomicBool,
     /// A copy of the engine's version counters, which validate cached routes.
     pub(crate) routes: Counters,
-    /// The number of routes that sessions cache beyond their minimum.
-    pub(crate) routes_shared: Arc<AtomicUsize>,
+    pub(crate) memory: ShardMemory,
     pub(crate) term: AtomicU64,
     pub(crate) is_poisoned: AtomicBool,
     /// The shard has been stopped because of a panic under its lock.
@@ -179,7 +180,7 @@ impl Shard {
             live_wait_ms: AtomicU64::new(LIVE_WAIT_MS),
             auto_declare: AtomicBool::new(false),
             routes,
-            routes_shared: Arc::default(),
+            memory: ShardMemory::default(),
             term: AtomicU64::new(term),
             is_poisoned: AtomicBool::new(false),
             is_stopped: AtomicBool::new(false),
@@ -415,6 +416,7 @@ impl Shard {
             .set(limits.memory_per_connection_max_bytes, limits.memory_per_namespace_max_bytes);
         self.pools.set_limit(self.share_of(limits.memory_max_bytes));
         self.alarms.set_marks(limits.memory_max_bytes, limits.disk_free_min_bytes);
+        self.limit_route_caches();
     }
 
     /// Returns the memory in use: transient messages, outboxes, pending log writes and long queues.

@@ -2,7 +2,7 @@
 //! threads and holders of the shard's lock never block on the disk.
 //!
 //! A session is on the work list at most once. Each turn reads at most [`RUN_MAX`] bodies or about
-//! 1 MiB for it. A queue requests one page at a time.
+//! 1 MiB for it. Pages and sessions take turns.
 //!
 //! After an I/O error, a delivery keeps its position in the outbox, and the read is retried.
 
@@ -14,7 +14,7 @@ use crate::shard::Shard;
 use crate::stats::Stats;
 use courant_engine::{Delivery, Refusal, SessionId};
 use courant_storage::{Batch, FrameMeta, OpenBatch, ReadError, Seq};
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -24,6 +24,10 @@ const RUN_MAX: usize = 256;
 struct List {
     outboxes: VecDeque<Arc<Outbox>>,
     pages: VecDeque<u64>,
+    /// The same pages, so that each is listed once.
+    listed_pages: HashSet<u64>,
+    /// Whether the last work was a page.
+    was_page: bool,
     /// The pages and the outboxes that wait for [`Reader::retry`].
     failed_pages: Vec<u64>,
     failed_outboxes: Vec<Arc<Outbox>>,
@@ -65,7 +69,7 @@ impl Reader {
     /// Requests a page of a long queue. May be called with the shard's lock held.
     pub(crate) fn want_page(&self, page: u64) {
         let mut list = self.list();
-        if !list.is_closed && !list.pages.contains(&page) {
+        if !list.is_closed && list.listed_pages.insert(page) {
             list.pages.push_back(page);
             self.wake(&mut list);
         }
@@ -75,7 +79,8 @@ impl Reader {
     pub(crate) fn retry(&self) {
         let list = &mut *self.list();
         if !list.failed_pages.is_empty() || !list.failed_outboxes.is_empty() {
-            list.pages.extend(list.failed_pages.drain(..));
+            let failed = list.failed_pages.drain(..);
+            list.pages.extend(failed.filter(|page| list.listed_pages.insert(*page)));
             list.outboxes.extend(list.failed_outboxes.drain(..));
             self.wake(list);
         }
@@ -102,8 +107,10 @@ impl Reader {
                 let failed = list.failed_outboxes.pop();
                 return failed.or_else(|| list.outboxes.pop_front()).map(Work::Abandon);
             }
-            // Pages have priority, because whole queues wait for them.
-            if let Some(page) = list.pages.pop_front() {
+            let is_turn_of_pages = !std::mem::take(&mut list.was_page) || list.outboxes.is_empty();
+            if is_turn_of_pages && let Some(page) = list.pages.pop_front() {
+                list.listed_pages.remove(&page);
+                list.was_page = true;
                 return Some(Work::Page(page));
             }
             if let Some(outbox) = list.outboxes.pop_front() {
@@ -169,6 +176,10 @@ impl Reader {
         }
         shard.loaded.notify_waiters();
         shard.ticks.wake();
+        // Messages that have expired leave before their page can be evicted again.
+        if shard.lock().engine.next_alarm_ms().is_some_and(|at_ms| at_ms <= shard.clock.now_ms()) {
+            shard.tick();
+        }
     }
 
     fn bring(shard: &Shard, page: u64) -> Result<(), ReadError> {
@@ -176,8 +187,10 @@ impl Reader {
         let lane = state_lane(shard.number);
         let why = match fetch(&*shard.store, lane, page, &mut bytes) {
             Ok(()) => {
-                let installed = shard
-                    .update(|state| state.engine.install_page(page, &bytes, &mut state.effects));
+                let installed = shard.update(|state| {
+                    state.engine.make_room(shard.index_budget());
+                    state.engine.install_page(page, &bytes, &mut state.effects)
+                });
                 let Ok(installed) = installed else { return Ok(()) };
                 match installed {
                     Ok(()) => return Ok(()),

@@ -7,6 +7,7 @@ use crate::engine::Engine;
 use crate::id::SessionId;
 use crate::name::{Name, QueueId};
 use crate::queue::Queue;
+use crate::queue::chunk::states::StateSet;
 use crate::queue::chunks::{Entry, Next, Position};
 use crate::refusal::Refusal;
 use serde::{Deserialize, Serialize};
@@ -84,7 +85,10 @@ impl Engine {
         self.allow_reading(session, there)?;
         let chunks = &there.stored.chunks;
         let behind = |position| {
-            if with_retained { chunks.next(position) } else { chunks.next_unhandled(position) }
+            chunks.next_in(
+                if with_retained { &StateSet::ALIVE } else { &StateSet::UNHANDLED },
+                position,
+            )
         };
         let mut found = Vec::new();
         let mut next = match chunks.at_or_after(after.saturating_add(1)) {
@@ -103,7 +107,7 @@ impl Engine {
             self.find_holders(queue, &mut found);
         }
         if let Next::Cold(absent) = next {
-            effects.wanted.push(absent.page);
+            chunks.want(&absent, &mut effects.wanted);
         }
         Ok((found, !matches!(next, Next::None)))
     }
@@ -146,11 +150,13 @@ impl Queue {
             if let Some(fair) = &self.fair {
                 return fair.is_held_up(conditions.key);
             }
-            let holder = self.ready.holder(conditions.key);
+            let holder = self.keys.holder(conditions.key);
             conditions.key != 0 && holder.is_some_and(|holder| holder != position)
         };
         let state = match is_free {
-            false if self.stored.chunks.is_retained(position) => MessageState::Retained,
+            false if StateSet::RETAINED.contains(self.stored.chunks.state(position)) => {
+                MessageState::Retained
+            }
             false => MessageState::Leaving,
             true if until_ms > now_ms => MessageState::Delayed(until_ms),
             true if is_blocked() => MessageState::Blocked,

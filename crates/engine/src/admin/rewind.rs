@@ -30,35 +30,47 @@ impl Engine {
     /// again once what is in [`Effects::wanted`] was installed.
     fn first_since(&mut self, queue: QueueId, since: Since, effects: &mut Effects) -> Option<u64> {
         let first = self.queues.edit(queue, |queue| match since {
-            Since::Beginning => Ok(0),
-            Since::Time(time_ms) => queue.first_since(time_ms),
-            Since::Message(seq) => queue.pin(seq).map(|()| seq),
+            Since::Beginning => Some(0),
+            Since::Time(time_ms) => queue.first_since(time_ms, &mut effects.wanted),
+            Since::Message(seq) => queue.can_split_at(seq, &mut effects.wanted).then_some(seq),
         });
-        match first {
-            Some(Err(page)) => {
-                effects.wanted.push(page);
-                None
-            }
-            first => Some(first.and_then(Result::ok).unwrap_or(0)),
-        }
+        first.unwrap_or(Some(0))
     }
 
-    /// Decides to deliver again what was handled and is kept. Says how many messages that are.
-    pub fn admit_rewind(
+    /// Keeps the entries that a record needs in memory until it is applied.
+    fn pin(&mut self, queue: QueueId, first: u64) {
+        self.queues.edit(queue, |queue| queue.retention.pins.push(first));
+    }
+
+    /// Returns the queue of a rewind, its first message, and the number of its messages.
+    fn plan_rewind(
         &mut self,
         session: SessionId,
         (name, since): (&str, Since),
         effects: &mut Effects,
-    ) -> Decided<(u64, Record<'static>)> {
+    ) -> Decided<(QueueId, u64, u64)> {
         let queue = self.queue_of(session, Operation::Consume, name)?;
         let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
         if !there.policies.retains() {
             return Err(Refusal::NothingRetained);
         }
         let Some(first) = self.first_since(queue, since, effects) else { return Ok(None) };
-        let below = self.volatile.next_seq;
         let count = self.queues.get(queue).map_or(0, |queue| queue.retained_since(first));
-        Ok(Some((count, Record::Rewound { queue, first, below })))
+        Ok(Some((queue, first, count)))
+    }
+
+    /// Admits a rewind, which redelivers retained messages. Also returns their number.
+    pub fn admit_rewind(
+        &mut self,
+        session: SessionId,
+        (name, since): (&str, Since),
+        effects: &mut Effects,
+    ) -> Decided<(u64, Record<'static>)> {
+        let plan = self.plan_rewind(session, (name, since), effects)?;
+        Ok(plan.map(|(queue, first, count)| {
+            self.pin(queue, first);
+            (count, Record::Rewound { queue, first, below: self.volatile.next_seq })
+        }))
     }
 
     /// Returns the number of messages that a rewind would redeliver, without changing anything.
@@ -68,17 +80,7 @@ impl Engine {
         (name, since): (&str, Since),
         effects: &mut Effects,
     ) -> Decided<u64> {
-        let queue = self.queue_of(session, Operation::Consume, name)?;
-        let places = &self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?.stored.chunks.places;
-        let pins: Vec<bool> = places.iter().map(|place| place.chunk.is_pinned).collect();
-        let decided = self.admit_rewind(session, (name, since), effects);
-        // The admission pins a chunk until its record is applied, but no record will follow.
-        self.queues.edit(queue, |queue| {
-            for (place, was_pinned) in queue.stored.chunks.places.iter_mut().zip(pins) {
-                place.chunk.is_pinned = was_pinned;
-            }
-        });
-        Ok(decided?.map(|(count, _)| count))
+        Ok(self.plan_rewind(session, (name, since), effects)?.map(|(.., count)| count))
     }
 
     /// Decides to make a queue that begins with the messages of another one, with the policies of
@@ -108,6 +110,7 @@ impl Engine {
         let Some(first) = self.first_since(from, since, effects) else { return Ok(None) };
         match self.declare_queue((session, namespace), fork, &policies) {
             Ok(Admission::Log(record @ Record::QueueDeclared { id: to, .. })) => {
+                self.pin(from, first);
                 Ok(Some([record, Record::Forked { from, to, first }]))
             }
             Err(Refusal::ShardsChanging) if !self.owns_name(namespace, fork) => {
@@ -119,18 +122,9 @@ impl Engine {
 }
 
 impl Queue {
-    /// Keeps the chunk in memory that may have a message, until a record about it is applied. `Err`
-    /// is the page that is needed for that.
-    fn pin(&mut self, seq: u64) -> Result<(), u64> {
-        let chunks = &mut self.stored.chunks;
-        let slot = chunks.slot_of(seq);
-        match chunks.places.get_mut(slot) {
-            Some(place) if place.chunk.is_cold() && place.base < seq => Err(place.chunk.page),
-            Some(place) => {
-                place.chunk.is_pinned = true;
-                Ok(())
-            }
-            None => Ok(()),
-        }
+    /// Returns true if it is known which messages come before a seq. Otherwise this requests a page.
+    fn can_split_at(&self, seq: u64, wanted: &mut Vec<u64>) -> bool {
+        let place = self.stored.chunks.around(seq).filter(|it| it.chunk.is_cold() && it.base < seq);
+        place.inspect(|place| place.want(wanted)).is_none()
     }
 }

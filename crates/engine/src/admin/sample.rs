@@ -7,7 +7,8 @@ use crate::id::SessionId;
 use crate::internal::role::{QueueRole, dead_letter_queue};
 use crate::limits::{CREDIT_MAX, LOOKED_AT_MAX};
 use crate::name::{Name, NamespaceId, QueueId};
-use crate::queue::chunks::{Next, Position};
+use crate::queue::chunk::states::StateSet;
+use crate::queue::chunks::Next;
 use crate::queue::failures::Failures;
 use crate::queue::totals::Totals;
 use crate::queue::{DeadLetters, Overflow, Queue, QueueCounts};
@@ -15,9 +16,6 @@ use crate::refusal::Refusal;
 use crate::state::route::Publish;
 use crate::state::subscription::Subscription;
 use std::sync::Arc;
-
-/// Messages that are looked at to find the one that waits.
-const WAITING_MAX: usize = 64;
 
 /// A queue that was polled this recently counts as having a consumer.
 pub(super) const POLLED_WITHIN_MS: u64 = 60_000;
@@ -156,7 +154,7 @@ impl Engine {
             unbound: self.unbound(queue, role),
             counts,
             totals: queue.totals,
-            oldest: if has_waiting { queue.longest_waiting(now_ms) } else { None },
+            oldest: if has_waiting { queue.longest_waiting() } else { None },
             is_full: queue.is_full(0) && queue.policies.overflow != Overflow::DropOldest
                 || queue.is_full_of_dead_letters,
             is_polled: is_within(queue.polled_ms, POLLED_WITHIN_MS),
@@ -234,21 +232,13 @@ impl Queue {
         })
     }
 
-    /// The first message that is free and not about to wait for its time.
-    fn longest_waiting(&self, now_ms: u64) -> Option<u64> {
-        let mut from = self.oldest;
-        for _ in 0..WAITING_MAX {
-            let entry = match self.stored.chunks.next_free(from) {
-                Next::Entry(entry) => entry,
-                Next::Cold(absent) => return Some(absent.seq_min),
-                Next::None => return None,
-            };
-            let of_past = self.past_of(entry.seq).not_before_ms;
-            if self.conditions_of(entry.position).not_before_ms.max(of_past) <= now_ms {
-                return Some(entry.seq);
-            }
-            from = Position(entry.position.0 + 1);
+    /// Returns the first message that is neither held nor delayed.
+    fn longest_waiting(&self) -> Option<u64> {
+        let chunks = &self.stored.chunks;
+        match chunks.next_in(&StateSet::READY_OR_BLOCKED, self.oldest) {
+            Next::Entry(entry) => Some(entry.seq),
+            Next::Cold(absent) => Some(absent.seq_min),
+            Next::None => None,
         }
-        None
     }
 }

@@ -15,8 +15,8 @@ use crate::internal;
 use crate::internal::role::dead_letter_queue;
 use crate::limits::STEP_MESSAGES_MAX;
 use crate::name::{Name, NamespaceId, QueueId};
+use crate::queue::chunk::history::Item;
 use crate::queue::chunks::Next;
-use crate::queue::ready::Rank;
 use crate::queue::{DeadLetters, Leaving, Need, Overflow, Queue, QueuePolicies};
 use crate::refusal::Refusal;
 use crate::state::route::{Publish, Route, RouteBy};
@@ -28,14 +28,14 @@ pub const DEAD_LETTERS_MAX: u64 = 100_000;
 const DEATH_HEADER_BYTES: u32 = 4096;
 
 impl Engine {
-    /// Notes the messages that were dead letters when the process ended, and that nobody moved.
+    /// Notes the chunks with messages that were dead letters when the process ended, and that nobody moved.
     pub(crate) fn find_unmoved(&mut self) {
         let unmoved = &mut self.volatile.unmoved;
         unmoved.clear();
         for queue in self.queues.all.values() {
-            let past = queue.stored.past.iter();
-            let of_queue = past.filter(|(_, past)| queue.cause_of_death(past).is_some());
-            unmoved.extend(of_queue.map(|(seq, _)| (queue.id, *seq)));
+            let places = queue.stored.chunks.places.iter();
+            let failed = places.filter(|it| queue.cause_of_death(it.chunk.failed_max).is_some());
+            unmoved.extend(failed.map(|place| (queue.id, place.number)));
         }
         unmoved.order_by(|one, other| other.cmp(one));
     }
@@ -43,13 +43,14 @@ impl Engine {
     /// Makes those dead letters again, a step's worth. Returns true if there is more to do: where
     /// something is in [`Effects::wanted`], once that was installed.
     pub fn find_dead(&mut self, effects: &mut Effects) -> bool {
-        for _ in 0..STEP_MESSAGES_MAX {
-            let Some((id, seq)) = self.volatile.unmoved.pop() else { return false };
-            let done = self.queues.edit(id, |queue| queue.take_unmoved(seq, effects));
-            if done == Some(false) {
-                self.volatile.unmoved.push((id, seq));
-                break;
-            }
+        let mut left = STEP_MESSAGES_MAX;
+        while left > 0
+            && let Some(&(id, number)) = self.volatile.unmoved.last()
+        {
+            let cost = self.queues.edit(id, |queue| queue.take_unmoved(number, effects));
+            let Some(cost) = cost.unwrap_or(Some(0)) else { break };
+            self.volatile.unmoved.pop();
+            left = left.saturating_sub(1 + cost);
         }
         !self.volatile.unmoved.is_empty()
     }
@@ -229,22 +230,25 @@ impl Engine {
 }
 
 impl Queue {
-    /// Takes out a message that is a dead letter by what records say. `false` if its page has to be
-    /// loaded first.
-    fn take_unmoved(&mut self, seq: u64, effects: &mut Effects) -> bool {
-        match self.stored.chunks.find_free(seq) {
-            Next::Entry(entry) => {
-                if let Some(cause) = self.cause_of_death(&self.past_of(seq)) {
-                    self.take_out(entry, cause, effects);
-                }
-            }
-            Next::Cold(absent) => {
-                effects.wanted.push(absent.page);
-                return false;
-            }
-            Next::None => {}
+    /// Takes out the messages of a chunk that records have made dead letters. Returns their number,
+    /// or `None` if its page has to be loaded first.
+    fn take_unmoved(&mut self, number: u64, effects: &mut Effects) -> Option<usize> {
+        let Some(place) = self.stored.chunks.place(number) else { return Some(0) };
+        if place.chunk.is_cold() {
+            place.want(&mut effects.wanted);
+            return None;
         }
-        true
+        let is_dead = |item: &&Item| self.cause_of_death(item.past.attempts.failed).is_some();
+        let dead = place.chunk.history.pasts().filter(is_dead);
+        let seqs: Vec<u64> = dead.map(|item| place.base + u64::from(item.delta)).collect();
+        for seq in &seqs {
+            if let Next::Entry(entry) = self.stored.chunks.find_free(*seq)
+                && let Some(cause) = self.cause_of_death(self.past_of(*seq).attempts.failed)
+            {
+                self.take_out(entry, cause, effects);
+            }
+        }
+        Some(seqs.len())
     }
 
     fn take_to_move(
@@ -259,7 +263,7 @@ impl Queue {
                 Ok(Some(leaving))
             }
             Next::Cold(absent) => {
-                effects.wanted.push(absent.page);
+                self.stored.chunks.want(&absent, &mut effects.wanted);
                 Ok(None)
             }
             Next::None => Err(Refusal::NoSuchMessage),
@@ -278,13 +282,10 @@ impl Queue {
     fn keep_leaving(&mut self, leaving: &Leaving) {
         if let Some(entry) = self.stored.chunks.get(leaving.seq) {
             self.unsettle(entry.size);
-            self.stored.chunks.set_held(entry.position, false);
             self.oldest = self.oldest.min(entry.position);
-            let has = self.conditions_of(entry.position);
-            self.ready.back.insert(Rank::new(has.priority, entry.position));
+            self.make_ready(entry.position);
             // Its deadline may have passed meanwhile.
-            self.look_again(entry.position);
-            self.needs(Need::Turn);
+            self.note_deadline(entry.position, self.conditions_of(entry.position).deadline_ms);
         }
     }
 }

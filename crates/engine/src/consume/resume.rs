@@ -150,7 +150,7 @@ impl Engine {
             Next::Entry(entry) if !self.volatile.leases.is_full() => entry,
             Next::Entry(_) | Next::None => return Restored::Stale,
             Next::Cold(absent) => {
-                effects.wanted.push(absent.page);
+                self.want_page(queue, &absent, effects);
                 return Restored::Cold;
             }
         };

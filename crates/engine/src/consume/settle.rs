@@ -526,14 +526,13 @@ impl Engine {
                 queue.needs(Need::Timer);
                 *left -= 1;
             } else {
-                queue.expire((now_ms, left), &mut self.queues.lists.loads, effects);
+                queue.expire((now_ms, left), effects);
             }
             self.queues.lists.file(queue);
             if is_disused && !self.keep_for_push(id, now_ms) {
                 self.mark_deleted(id);
             }
         }
-        self.queues.load_due(effects);
         false
     }
 

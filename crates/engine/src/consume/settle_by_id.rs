@@ -12,7 +12,7 @@ use crate::engine::Engine;
 use crate::id::SessionId;
 use crate::limits::STEP_MESSAGES_MAX;
 use crate::name::QueueId;
-use crate::queue::chunks::{Entry, Next, Position};
+use crate::queue::chunks::{Absent, Entry, Next, Position};
 use crate::refusal::Refusal;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,7 +53,7 @@ impl Engine {
                     Some(self.settle_waiting((queue, entry, lease), verdict, effects))
                 }
                 Next::Cold(absent) => {
-                    effects.wanted.push(absent.page);
+                    self.want_page(queue, &absent, effects);
                     None
                 }
                 Next::None if lease.is_some_and(|lease| lease != Lease::NONE) => {
@@ -115,7 +115,7 @@ impl Engine {
             Next::Entry(_) => Some(true),
             Next::None => Some(held.contains(seq)),
             Next::Cold(absent) => {
-                effects.wanted.push(absent.page);
+                self.want_page(queue, &absent, effects);
                 None
             }
         });
@@ -132,7 +132,7 @@ impl Engine {
                 self.queues.edit(id, |it| it.take_out(entry, Cause::Purged, effects)).is_some(),
             ),
             Next::Cold(absent) => {
-                effects.wanted.push(absent.page);
+                self.want_page(id, &absent, effects);
                 None
             }
             Next::None => {
@@ -141,6 +141,14 @@ impl Engine {
                 Some(held.is_some_and(|(_, by, lease)| self.close((by, lease), &closing, effects)))
             }
         }
+    }
+
+    /// Returns true if a queue's entry for a message is in memory, or if it has none. Otherwise this
+    /// requests the page.
+    pub fn is_loaded(&self, queue: QueueId, seq: u64, effects: &mut Effects) -> bool {
+        let Next::Cold(absent) = self.find_waiting(queue, seq) else { return true };
+        self.want_page(queue, &absent, effects);
+        false
     }
 
     /// Ends the delay of a retry, which keeps its attempts and its turn. Returns false if the
@@ -157,6 +165,12 @@ impl Engine {
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
         who.allow_consuming(session.0, there)
+    }
+
+    pub(super) fn want_page(&self, queue: QueueId, absent: &Absent, effects: &mut Effects) {
+        if let Some(there) = self.queues.get(queue) {
+            there.stored.chunks.want(absent, &mut effects.wanted);
+        }
     }
 
     /// Looks for a message that nobody holds.
@@ -190,7 +204,7 @@ impl Engine {
                         there.take_out(entry, Cause::Acked, effects);
                     }
                     Next::Cold(absent) if absent.seq_min <= last => {
-                        effects.wanted.push(absent.page);
+                        there.stored.chunks.want(&absent, &mut effects.wanted);
                         return Some(from);
                     }
                     _ => return None,
@@ -255,7 +269,7 @@ impl Engine {
                 there.require_dead_letter(entry.seq);
             }
             there.take_out(entry, cause, effects);
-            there.note_death(entry.seq, attempts, (ReturnCause::Nacked, text));
+            there.note_death(&entry, (cause, attempts), (ReturnCause::Nacked, text));
         });
         Ok(())
     }

@@ -283,7 +283,7 @@ impl Engine {
                 return Err(Refusal::NothingWaiting);
             }
             let Some(taken) = there.next(now_ms, effects) else {
-                return if there.is_waiting() { Ok(None) } else { Err(Refusal::NothingWaiting) };
+                return if there.is_loading() { Ok(None) } else { Err(Refusal::NothingWaiting) };
             };
             there.take(&taken, now_ms, &mut effects.wanted);
             there.totals.delivered += 1;
@@ -308,7 +308,7 @@ impl Engine {
 
     /// Returns true if the next message of a queue is being read from disk.
     pub fn is_loading(&mut self, queue: QueueId) -> bool {
-        self.queues.all.get_mut(&queue).is_some_and(|it| !it.policies.paused && it.is_waiting())
+        self.queues.all.get_mut(&queue).is_some_and(|it| !it.policies.paused && it.is_loading())
     }
 
     /// Returns a subscription that only holds deliveries: the one for the session's claims, or a

@@ -35,14 +35,14 @@ impl Engine {
     }
 
     /// Parks what is known to be corrupt and stands in a chunk that was just read.
-    pub(crate) fn park_known(&mut self, id: QueueId, base: u64, effects: &mut Effects) {
+    pub(crate) fn park_known(&mut self, id: QueueId, number: u64, effects: &mut Effects) {
         let corrupt = &self.volatile.corrupt;
         if corrupt.is_empty() {
             return;
         }
         self.queues.edit(id, |queue| {
-            let last = queue.stored.chunks.find(base).map(|place| place.last());
-            for seq in last.into_iter().flat_map(|last| corrupt.range(base..=last)) {
+            let seqs = queue.stored.chunks.place(number).map(|place| place.base..=place.last());
+            for seq in seqs.into_iter().flat_map(|seqs| corrupt.range(seqs)) {
                 queue.park(*seq, effects);
             }
         });
@@ -54,7 +54,7 @@ impl Queue {
     fn park(&mut self, seq: u64, effects: &mut Effects) {
         match self.stored.chunks.find_free(seq) {
             Next::Entry(entry) => self.take_out(entry, Cause::Corrupt, effects),
-            Next::Cold(absent) => effects.wanted.push(absent.page),
+            Next::Cold(absent) => self.stored.chunks.want(&absent, &mut effects.wanted),
             Next::None => {}
         }
     }

@@ -1,14 +1,12 @@
 //! Enumerates the live messages, including those of schedules, which compaction must keep. It works
 //! in steps so that the shard's lock is held only briefly.
 
-use crate::conditions::Conditions;
 use crate::engine::Engine;
 use crate::limits::CHUNK_ENTRIES;
 use crate::name::QueueId;
-use crate::queue::page::{Cold, LoadError};
+use crate::queue::page::Cold;
+use std::collections::BTreeSet;
 
-/// About what a text of a consumer takes.
-const NOTE_BYTES: u32 = 128;
 /// An estimate of the bytes in front of a body, for queues that store only the body's size.
 const HEAD_BYTES: u32 = 256;
 
@@ -21,8 +19,8 @@ pub struct LiveCursor {
     next_queue: u32,
     /// In the last of them, chunks that begin below are shown already.
     base: u64,
-    /// Whether the texts of its consumers are.
-    has_shown_notes: bool,
+    /// The pages of which all messages have been shown. Forks that share them have no others.
+    shown_pages: BTreeSet<u64>,
 }
 
 /// What a step of the round came to.
@@ -30,7 +28,7 @@ pub struct LiveCursor {
 pub enum Living {
     /// There is more to show.
     More,
-    /// A chunk is not in memory: its page says which messages live, [`Cold::decode`] shows them.
+    /// A chunk is not in memory: its page says which messages live, [`Cold::frames`] shows them.
     /// Then there is more.
     Cold(Box<Cold>),
     /// All was shown.
@@ -40,7 +38,7 @@ pub enum Living {
 impl Engine {
     /// Shows number and size of living durable messages, and of what consumers said of them, about
     /// a chunk's worth, and moves the cursor on. Every message that lives from the first step to
-    /// the last is shown; one that is in several queues is shown for each.
+    /// the last is shown; one that is in several queues may be shown for each.
     pub fn living(&self, cursor: &mut LiveCursor, see: &mut dyn FnMut(u64, u32)) -> Living {
         let all = &self.queues.all;
         let since = |first| all.keys().filter(move |id| id.is_durable() && id.0 >= first).copied();
@@ -62,52 +60,42 @@ impl Engine {
                 }
                 continue;
             };
-            if !std::mem::replace(&mut cursor.has_shown_notes, true)
-                && let Some(queue) = all.get(id)
-            {
-                let notes = queue.stored.past.values().flat_map(|past| past.notes);
-                notes.filter(|note| *note != 0).for_each(|note| see(note, NOTE_BYTES));
-            }
             let places = all.get(id).map(|queue| &queue.stored.chunks.places);
             let from = places.map(|places| places.partition_point(|p| p.base < cursor.base));
             let next = places.zip(from).and_then(|(places, from)| places.get(from));
             let Some(place) = next else {
                 queues.pop();
                 cursor.base = 0;
-                cursor.has_shown_notes = false;
                 left = left.saturating_sub(1);
                 if left == 0 {
                     return Living::More;
                 }
                 continue;
             };
-            if place.chunk.is_cold() {
-                cursor.base = place.base + 1;
-                return Living::Cold(Box::new(Cold::new(*id, place.base, &place.chunk)));
-            }
-            let alive = place.chunk.alive as usize;
-            if alive > left {
+            let (chunk, page) = (&*place.chunk, place.chunk.page);
+            let is_in_page = page.len == chunk.len && chunk.sums.returned == 0;
+            let is_shown = is_in_page && cursor.shown_pages.contains(&page.number);
+            let cost = if is_shown { 1 } else { chunk.sums.alive.count };
+            let cost = usize::try_from(cost).unwrap_or(CHUNK_ENTRIES);
+            if cost > left {
                 return Living::More;
             }
-            cursor.base = place.base + 1;
-            left -= alive;
+            (cursor.base, left) = (place.base + 1, left - cost);
+            if is_in_page && chunk.sums.alive.count == u64::from(page.rows) {
+                cursor.shown_pages.insert(page.number);
+            }
             let counts_bodies = all.get(id).is_some_and(|queue| queue.policies.counts_bodies());
             let head_bytes = if counts_bodies { HEAD_BYTES } else { 0 };
-            place.show(&mut |seq, size, _| see(seq, size + head_bytes));
+            if !is_shown && chunk.is_cold() {
+                let mut cold = Box::new(Cold::new(*id, place.base, chunk));
+                cold.head_bytes = head_bytes;
+                return Living::Cold(cold);
+            } else if !is_shown {
+                chunk.show_frames(place.base, head_bytes, see);
+            }
             if left == 0 {
                 return Living::More;
             }
         }
-    }
-
-    /// Shows number, size and conditions of every living durable message of one queue in order;
-    /// pages of cold chunks come from `load`.
-    pub fn each_of<E>(
-        &self,
-        queue: QueueId,
-        load: &mut impl FnMut(u64, &mut Vec<u8>) -> Result<(), E>,
-        see: &mut dyn FnMut(u64, u32, Conditions),
-    ) -> Result<(), LoadError<E>> {
-        self.queues.get(queue).map_or(Ok(()), |queue| queue.stored.each(queue.id, load, see))
     }
 }

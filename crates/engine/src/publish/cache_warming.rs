@@ -26,7 +26,7 @@ impl Engine {
             black_box((queue.needs, queue.leased, queue.timer, queue.in_flight()));
             queue.stored.chunks.places.back()
         });
-        let columns = places.map(|place| place?.chunk.columns());
+        let columns = places.map(|place| Some(place?.chunk.columns()));
         for columns in columns.iter().flatten() {
             black_box(columns.rows.last().map(|row| row.size));
         }

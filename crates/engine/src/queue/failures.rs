@@ -1,6 +1,7 @@
 //! The failures of a queue since the broker started, from which it is diagnosed.
 
 use super::Queue;
+use super::chunks::Next;
 use crate::delivery::{Outcome, ReturnCause};
 
 /// The most bytes of a consumer's reason that are kept.
@@ -76,7 +77,9 @@ impl Queue {
     fn repeated(&self, now_ms: u64) -> Option<Repeated> {
         let it = self.failures.as_ref()?.repeated?;
         let is_recent = now_ms.saturating_sub(it.at_ms) <= LOOP_PAUSE_MS_MAX;
-        (is_recent && self.past_of(it.seq).attempts.deliveries > 0).then_some(it)
+        let is_there = self.past_of(it.seq).attempts.deliveries > 0
+            || matches!(self.stored.chunks.find_free(it.seq), Next::Cold(_));
+        (is_recent && is_there).then_some(it)
     }
 
     fn failures_in_a_row(&self) -> u64 {
@@ -93,12 +96,13 @@ impl Queue {
 
     /// Returns about how many of its messages have been delivered and returned.
     pub(crate) fn returned(&self) -> usize {
-        self.past.len().max(self.stored.past.len())
+        let recorded = usize::try_from(self.stored.chunks.sums.returned).unwrap_or(usize::MAX);
+        self.unrecorded.len().max(recorded)
     }
 
     /// Returns true if its messages leave only by expiring, which is a way to delay them.
     pub(crate) fn only_expires(&self) -> bool {
-        let has_ttl = self.policies.message_ttl_ms.is_some() || !self.dues.is_unused();
+        let has_ttl = self.policies.message_ttl_ms.is_some() || !self.deadlines.is_unused();
         has_ttl && self.policies.max_attempts.is_none() && self.totals.settled == 0
     }
 }

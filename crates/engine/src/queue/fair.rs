@@ -1,12 +1,14 @@
 //! Fair share: ordering keys take turns, so that a key with a large backlog does not delay the
 //! others.
 //!
-//! The queue's cursor runs ahead of the deliveries and groups up to [`SORTED_MAX`] messages by key.
+//! The queue's cursor runs ahead of the deliveries and puts each message into the line of its key.
 //! Keys with deliverable messages form a ring. The first key delivers as many messages as its
 //! weight, and then the next key has its turn. A key that reaches its concurrency limit or its rate
 //! limit leaves the ring until it is below the limit again.
 
 use super::chunks::{Next, Position};
+use super::keys::KEYS_DEFAULT;
+use super::lines::{Front, Lines, shrink};
 use super::ready::Rank;
 use super::{Need, Queue, Taken};
 use crate::conditions::{Conditions, NEVER};
@@ -18,15 +20,14 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use std::collections::{BTreeSet, VecDeque};
 
-/// Messages that are sorted by key at a time.
-const SORTED_MAX: usize = 1 << 22;
+/// The cursor stops while this many keys have messages.
+const KEYS_MAX: usize = KEYS_DEFAULT;
 /// A key that was given nothing for a while may have what it missed in that time at once.
 const BURST_US: u64 = 100_000;
 
 /// A key with messages that wait or are open.
 #[derive(Debug, Default)]
 struct Key {
-    waiting: VecDeque<Position>,
     open: u32,
     /// What is left of its turn.
     turn: u32,
@@ -43,7 +44,7 @@ pub(crate) struct Fair {
     ring: VecDeque<u64>,
     /// Keys that wait because of the rate, and until when.
     limited: BTreeSet<(u64, u64)>,
-    sorted: usize,
+    pub(super) lines: Lines,
     weights: HashMap<u64, u32, FixedState>,
     open_max: u32,
     /// Microseconds between two messages of a key; 0 without a rate.
@@ -67,18 +68,14 @@ impl Fair {
         })
     }
 
+    fn is_full(&self) -> bool {
+        self.keys.len() >= KEYS_MAX
+    }
+
     /// A message waits.
     fn add(&mut self, hash: u64, position: Position) {
-        let key = self.keys.entry(hash).or_default();
-        if key.waiting.back().is_none_or(|last| *last < position) {
-            key.waiting.push_back(position);
-        } else if let Err(at) = key.waiting.binary_search(&position) {
-            // One that came back: it stands near the front.
-            key.waiting.insert(at, position);
-        } else {
-            return;
-        }
-        self.sorted += 1;
+        self.keys.entry(hash).or_default();
+        self.lines.push(hash, position);
         self.file(hash);
     }
 
@@ -86,12 +83,20 @@ impl Fair {
     fn file(&mut self, hash: u64) -> bool {
         let weight = self.weights.get(&hash).copied().unwrap_or(1);
         let Some(key) = self.keys.get_mut(&hash) else { return false };
-        if key.is_filed || key.waiting.is_empty() || key.open >= self.open_max {
+        if key.is_filed || !self.lines.has(hash) || key.open >= self.open_max {
             return false;
         }
         (key.is_filed, key.turn) = (true, weight);
         self.ring.push_back(hash);
         true
+    }
+
+    /// Puts a key into the ring whose line has been searched, or forgets it if that was empty.
+    fn refile(&mut self, hash: u64) {
+        self.file(hash);
+        if self.keys.get(&hash).is_some_and(|key| key.open == 0 && !key.is_filed) {
+            self.keys.remove(&hash);
+        }
     }
 
     /// The message whose turn it is, and its key.
@@ -104,32 +109,26 @@ impl Fair {
             };
             let may_go = key.open < self.open_max;
             let is_early = self.pause_us > 0 && key.spent_us > now_us + BURST_US;
-            if let Some(first) = key.waiting.front().filter(|_| may_go && !is_early) {
-                return Some((hash, *first));
+            if may_go
+                && !is_early
+                && let Front::At(first) = self.lines.front(hash)
+            {
+                return Some((hash, first));
             }
             self.ring.pop_front();
             key.is_filed = is_early;
             if is_early {
                 self.limited.insert(((key.spent_us - BURST_US).div_ceil(1000), hash));
-            } else if key.waiting.is_empty() && key.open == 0 {
+            } else if !self.lines.has(hash) && key.open == 0 {
                 self.keys.remove(&hash);
             }
         }
         None
     }
 
-    /// The first message of a key waits no more.
-    fn drop_first(&mut self, hash: u64) {
-        if let Some(key) = self.keys.get_mut(&hash)
-            && key.waiting.pop_front().is_some()
-        {
-            self.sorted -= 1;
-        }
-    }
-
     /// The first message of a key is handed over.
     fn take(&mut self, hash: u64, now_ms: u64) {
-        self.drop_first(hash);
+        self.lines.pop(hash);
         let Some(key) = self.keys.get_mut(&hash) else { return };
         key.open += 1;
         key.spent_us = key.spent_us.max(now_ms.saturating_mul(1000)) + self.pause_us;
@@ -145,12 +144,13 @@ impl Fair {
         self.keys.entry(hash).or_default().open += 1;
     }
 
-    /// A message that was handed over is not open any more. Returns true if the next one of its key
-    /// may go that could not before.
+    /// A message that was handed over is not open any more. Returns true if a message may go that
+    /// could not before.
     fn close(&mut self, hash: u64) -> bool {
+        let was_full = self.is_full();
         let Some(key) = self.keys.get_mut(&hash) else { return false };
         key.open = key.open.saturating_sub(1);
-        if key.open == 0 && key.waiting.is_empty() && !key.is_filed {
+        if key.open == 0 && !self.lines.has(hash) && !key.is_filed {
             let is_spent = self.pause_us > 0;
             if is_spent {
                 // What it was given lately is not forgotten before its time.
@@ -159,25 +159,25 @@ impl Fair {
             } else {
                 self.keys.remove(&hash);
             }
-            return false;
+            return was_full;
         }
         self.file(hash)
     }
 
-    /// Lets keys go on whose rate allows it by now. Returns true if there are any.
+    /// Lets keys go on whose rate allows it by now. Returns true if a message may go now.
     fn end_limits(&mut self, now_ms: u64) -> bool {
-        let mut has_any = false;
+        let (mut has_any, was_full) = (false, self.is_full());
         while let Some((_, hash)) = self.limited.first().copied().filter(|(at, _)| *at <= now_ms) {
             self.limited.pop_first();
             let Some(key) = self.keys.get_mut(&hash) else { continue };
             key.is_filed = false;
-            if key.waiting.is_empty() && key.open == 0 {
+            if !self.lines.has(hash) && key.open == 0 {
                 self.keys.remove(&hash);
             } else {
                 has_any |= self.file(hash);
             }
         }
-        has_any
+        has_any || was_full && !self.is_full()
     }
 
     /// When a key may go on that waits because of its rate.
@@ -194,10 +194,15 @@ impl Fair {
             || ends.any(|end_us| self.limited.contains(&(end_us.div_ceil(1000), hash)))
     }
 
-    /// Forgets who waits: all is sorted again.
-    fn forget_waiting(&mut self) {
-        self.keys.values_mut().for_each(|key| key.waiting.clear());
-        self.sorted = 0;
+    /// Sets the most messages that its lines list.
+    pub(crate) fn limit(&mut self, listed_max: usize) {
+        self.lines.listed_max = listed_max;
+    }
+
+    /// Frees unused capacity, and returns about the memory that remains.
+    pub(super) fn measure(&mut self) -> usize {
+        shrink(&mut self.keys);
+        self.keys.allocation_size() + self.ring.capacity() * 8 + self.lines.measure()
     }
 }
 
@@ -205,21 +210,30 @@ impl Queue {
     /// The message that is handed over next where keys take turns.
     pub(super) fn next_in_turn(&mut self, now_ms: u64, effects: &mut Effects) -> Option<Taken> {
         let mut fair = self.fair.take()?;
+        self.search_turns(&mut fair, effects);
         self.sort_by_key(&mut fair, now_ms, effects);
-        let mut next = None;
+        let (mut next, mut was_full) = (None, fair.is_full());
         for left in (0..STEP_MESSAGES_MAX).rev() {
-            let Some((hash, position)) = fair.first(now_ms) else { break };
             if left == 0 {
                 self.needs(Need::Turn);
             }
+            let Some((hash, position)) = fair.first(now_ms) else {
+                let has_found = self.search_turns(&mut fair, effects) | self.search_keys(effects);
+                if !has_found && was_full == fair.is_full() {
+                    break;
+                }
+                self.sort_by_key(&mut fair, now_ms, effects);
+                was_full = fair.is_full();
+                continue;
+            };
             let entry = match self.stored.chunks.free_at(position) {
                 Next::Entry(entry) => entry,
                 Next::Cold(absent) => {
-                    self.ask(absent.page, &mut effects.wanted);
+                    self.await_page(&absent, effects);
                     break;
                 }
                 Next::None => {
-                    fair.drop_first(hash);
+                    fair.lines.pop(hash);
                     continue;
                 }
             };
@@ -230,11 +244,14 @@ impl Queue {
                 next = Some(Taken { seq, position, size, attempts });
                 break;
             }
-            fair.drop_first(hash);
+            fair.lines.pop(hash);
             // A message that has expired passes its key on.
-            if !self.ready.back.is_empty() {
+            if self.ready.has_back() {
                 self.sort_by_key(&mut fair, now_ms, effects);
             }
+        }
+        if fair.lines.is_searching() && !self.awaits_page || was_full && !fair.is_full() {
+            self.needs(Need::Turn);
         }
         if fair.next_ms() != NEVER {
             self.needs(Need::Timer);
@@ -243,21 +260,25 @@ impl Queue {
         next
     }
 
+    /// Like [`Self::search_keys`], for the keys whose turn it is.
+    fn search_turns(&mut self, fair: &mut Fair, effects: &mut Effects) -> bool {
+        if !fair.lines.is_searching() {
+            return false;
+        }
+        let found = fair.lines.search(&self.stored.chunks);
+        let found = found.map_err(|absent| self.await_page(&absent, effects));
+        found.map(|keys| keys.into_iter().for_each(|hash| fair.refile(hash))).is_ok()
+    }
+
     /// Sorts what the cursor has next, a step's worth.
     fn sort_by_key(&mut self, fair: &mut Fair, now_ms: u64, effects: &mut Effects) {
         for _ in 0..STEP_MESSAGES_MAX {
-            if fair.sorted >= SORTED_MAX {
-                return;
-            }
-            let (rank, entry) = match self.ready.first(&self.stored.chunks) {
-                Ok(Some(next)) => next,
-                Ok(None) => return,
-                Err(page) => return self.ask(page, &mut effects.wanted),
-            };
-            let past = self.past_of(entry.seq);
+            let has_room = !fair.is_full() && !self.keys.is_full();
+            let Some((rank, entry)) = self.candidate(has_room, effects) else { return };
+            let (past, key) = (self.past_of(entry.seq), self.conditions_of(entry.position).key);
             if self.may_go((rank, &entry), (&past, now_ms), effects) {
-                self.ready.pass(rank);
-                fair.add(self.conditions_of(entry.position).key, entry.position);
+                self.block(rank);
+                fair.add(key, entry.position);
             }
         }
         // There may be more to sort.
@@ -294,14 +315,6 @@ impl Queue {
     pub(super) fn end_limits(&mut self, now_ms: u64) {
         if self.fair.as_mut().is_some_and(|fair| fair.end_limits(now_ms)) {
             self.needs(Need::Turn);
-        }
-    }
-
-    /// What nobody holds is sorted again, from the first message on.
-    pub(super) fn sort_again(&mut self) {
-        if let Some(fair) = &mut self.fair {
-            fair.forget_waiting();
-            self.ready.go_back(Position::default());
         }
     }
 }
@@ -341,7 +354,7 @@ mod tests {
         for key in [gold; 90].into_iter().chain([7; 10]) {
             fair.close(key);
         }
-        assert!(fair.keys.is_empty() && fair.ring.is_empty() && fair.sorted == 0);
+        assert!(fair.keys.is_empty() && fair.ring.is_empty() && !fair.lines.has(gold));
     }
 
     #[test]

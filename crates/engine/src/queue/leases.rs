@@ -68,6 +68,10 @@ impl Leases {
         self.slots.len().saturating_sub(self.free.len())
     }
 
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.slots.len() * size_of::<Open>() + self.free.len() * 8
+    }
+
     /// How many more may be opened.
     pub(crate) fn room(&self) -> usize {
         (LEASES_MAX as usize + self.free.len()).saturating_sub(self.slots.len())

@@ -21,9 +21,9 @@ impl Queue {
         if !self.policies.follows_rabbitmq() {
             return (count, bytes);
         }
-        let delayed = &self.ready.delayed;
+        let delayed = self.stored.chunks.sums.delayed;
         (
-            count.saturating_sub(self.leased + delayed.len()),
+            count.saturating_sub(self.leased + delayed.count),
             bytes.saturating_sub(self.leased_bytes + delayed.bytes),
         )
     }
@@ -45,8 +45,8 @@ impl Queue {
     /// Adds the dead letters that the mover has not taken yet to those that it holds. Their size
     /// is estimated by that of all messages that are leaving.
     pub(crate) fn with_untaken_dead_letters(&self, count: u64, bytes: u64) -> (u64, u64) {
-        let bytes = if self.dead.is_empty() { bytes } else { self.settling_bytes };
-        (count + self.dead.len() as u64, bytes)
+        let bytes = if self.dead.len() == 0 { bytes } else { self.settling_bytes };
+        (count + self.dead.len(), bytes)
     }
 
     fn exceeds(&self, (count, bytes): (u64, u64)) -> bool {
@@ -132,7 +132,7 @@ impl Queue {
             {
                 self.take_out(entry, cause, effects);
             } else {
-                self.look_again(entry.position);
+                self.note_deadline(entry.position, self.conditions_of(entry.position).deadline_ms);
             }
         }
         self.expire_head(now_ms, effects);
@@ -177,10 +177,11 @@ impl Queue {
     fn release_due(&mut self, (now_ms, left): (u64, &mut usize), effects: &mut Effects) {
         self.needs &= !(Need::Turn as u8);
         while *left > 0
+            && !self.dead.is_full()
             && let Some(taken) = self.next(now_ms, effects)
         {
             let entry = taken.entry();
-            self.dead.push_back(self.leaving(&entry, Cause::Moved));
+            self.dead.listed.push_back(self.leaving(&entry, Cause::Moved));
             self.begin_leaving(&entry);
             self.needs(Need::Mover);
             *left -= 1;

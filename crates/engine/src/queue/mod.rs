@@ -3,9 +3,12 @@
 //! ```text
 //!   stored      the list, and the past of what came back     follows from records alone
 //!   ready       which message is next                        this process
+//!   keys        which messages wait for an ordering key      this process
 //!   consumers   whose turn it is                             this process
 //!   outcomes    what left or came back without a record yet  this process
 //! ```
+//!
+//! Whatever a message waits for is its state in its [chunk], so it takes no memory of its own.
 //!
 //! An acknowledged message stays in the list, marked as held, until its record is applied. The
 //! messages of a durable queue are in the WAL, and those of a transient queue exist only in memory.
@@ -16,13 +19,18 @@
 pub(crate) mod chunk;
 pub mod chunks;
 pub(crate) mod consumers;
+mod dead_letters;
+pub(crate) mod delays;
 mod disuse;
-pub(crate) mod expiry;
+mod expiry;
 pub(crate) mod failures;
 pub(crate) mod fair;
+pub(crate) mod fork;
+mod keys;
 pub mod leases;
 pub mod left;
 mod limits;
+mod lines;
 mod outcomes;
 pub mod page;
 pub(crate) mod priorities;
@@ -31,32 +39,42 @@ pub(crate) mod retention;
 pub(crate) mod stored;
 mod suspects;
 mod take;
+mod timers;
 pub(crate) mod totals;
+pub(crate) mod usage;
 
 use crate::collections::slab::Key;
 use crate::conditions::{Conditions, NEVER};
 use crate::delivery::{Attempts, Cause, ReturnCause};
 use crate::effect::Effects;
 use crate::id::SubscriptionId;
-use crate::limits::{CHUNK_ENTRIES, STEP_MESSAGES_MAX};
+use crate::internal::role::QueueRole;
+use crate::limits::STEP_MESSAGES_MAX;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 pub use crate::setting::options::{Overflow, QueueOptions};
 pub use crate::setting::policies::{AmqpOverflow, Backoff, DeadLetters, QueuePolicies, QueueType};
 pub use crate::setting::policy::{BadValue, POLICIES, Policy, PolicyForm, PolicyValue};
 pub use crate::setting::{options, policies, policy};
-use chunks::{Entry, Next, Position, split};
+use chunk::Chunk;
+use chunk::columns::Rare;
+use chunk::history::Past;
+use chunks::{Entry, Next, Place, Position};
 pub(crate) use consumers::Consumers;
+use dead_letters::DeadLetterList;
 use disuse::Disuse;
-use expiry::Dues;
 use fair::Fair;
+use keys::Keys;
 pub use left::Left;
-use ready::{Rank, Ready};
+use page::{Cold, LoadError};
+use ready::Ready;
 use retention::Retention;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
-use stored::{Past, Stored};
+use std::collections::BTreeMap;
+use stored::Stored;
 use suspects::CrashSuspects;
+use timers::{Event, Timers};
 use totals::Totals;
+use usage::IndexUsage;
 
 /// The message and subscription counts of a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -108,7 +126,7 @@ pub(crate) enum Need {
     Timer = 4,
     /// It has to be swept after the dispatch round: see `limits.rs`.
     Room = 8,
-    /// It may have chunks that can leave memory.
+    /// Its memory has to be measured again.
     Memory = 16,
     /// It has dead letters.
     Mover = 32,
@@ -133,6 +151,14 @@ pub struct Leaving {
     pub note: u64,
     /// Whether the queue's dead-letter destination has not accepted it.
     pub is_unroutable: bool,
+}
+
+/// The past of a message that has come back, until the records about that are applied.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Unrecorded {
+    past: Past,
+    /// The number of those records. It stays 0 in a transient queue.
+    records: u32,
 }
 
 /// One queue.
@@ -163,29 +189,32 @@ pub(crate) struct Queue {
     settling_count: u64,
     /// Their bytes.
     settling_bytes: u64,
-    /// Number of the chunk that the last message came from.
+    /// The number of the chunk that a cursor has entered last.
     chunk: u64,
     pub(crate) stored: Stored,
     pub(crate) ready: Ready,
     pub(crate) consumers: Consumers,
     /// Whether some message ever had a deadline, a delay, an ordering key or a priority.
     has_rare: bool,
-    /// The past of messages that no record states yet.
-    past: BTreeMap<u64, Past>,
+    pub(crate) unrecorded: BTreeMap<u64, Unrecorded>,
     /// Messages that were settled and whose record is not in the log yet.
     settled: Vec<(Position, u64, Cause)>,
     /// The same of those that came back, with what their consumers said.
     came_back: Vec<(ReturnCause, Option<Box<str>>, u64)>,
-    /// Dead letters that nobody moves yet.
-    dead: VecDeque<Leaving>,
+    dead: DeadLetterList,
     /// Before that nothing is free.
     pub(crate) oldest: Position,
-    /// When its chunks have messages whose deadline may be over.
-    dues: Dues,
+    delays: Timers,
+    deadlines: Timers,
+    /// Whether messages leave at their deadlines, and not only when they would be delivered.
+    expires_on_time: bool,
+    pub(crate) keys: Keys,
+    /// The memory of its index at the last measurement.
+    pub(crate) usage: IndexUsage,
     /// Its own time is up then.
     disuse: Disuse,
     /// When messages are forgotten that were handled and are kept.
-    retention: Retention,
+    pub(crate) retention: Retention,
     /// Whose turn it is, where ordering keys take turns.
     pub(crate) fair: Option<Box<Fair>>,
     /// The messages that may crash their consumers; created at the first crash.
@@ -205,8 +234,8 @@ pub(crate) struct Queue {
     failures: Option<Box<failures::Failures>>,
     /// When a consumer last extended a lease; 0 if none has.
     pub(crate) extended_ms: u64,
-    /// The page that was asked for last; 0 if it arrived.
-    asked: u64,
+    /// Whether a delivery has requested a page since the last one arrived.
+    awaits_page: bool,
     pub(crate) name: Name,
     pub(crate) namespace: NamespaceId,
     /// The session that alone may use it and with which it goes.
@@ -229,17 +258,23 @@ impl Queue {
         Self {
             id,
             namespace,
-            dues: Dues::of(name.as_str()),
+            delays: Timers::new(Event::Delay),
+            deadlines: Timers::new(Event::Expiry),
+            // An MQTT session keeps its copy of a QoS 2 message until PUBREL, even if the message
+            // expires. Without the copy, it would accept a resent packet as new.
+            expires_on_time: QueueRole::of_name(name.as_str()) != QueueRole::MqttState,
+            keys: Keys::default(),
+            usage: IndexUsage::default(),
             name,
             stored: Stored::default(),
             ready: Ready::default(),
             consumers: Consumers::default(),
             oldest: Position::default(),
             has_rare: false,
-            past: BTreeMap::new(),
+            unrecorded: BTreeMap::new(),
             settled: Vec::new(),
             came_back: Vec::new(),
-            dead: VecDeque::new(),
+            dead: DeadLetterList::default(),
             settling_count: 0,
             settling_bytes: 0,
             in_flight: 0,
@@ -249,7 +284,7 @@ impl Queue {
             arrivals: BTreeMap::new(),
             own: None,
             chunk: u64::MAX,
-            asked: 0,
+            awaits_page: false,
             disuse: Disuse::new(policies.expires_ms),
             retention: Retention::default(),
             fair: Fair::new(&policies),
@@ -297,7 +332,7 @@ impl Queue {
         self.retention.at_ms = 0;
         if has_new_turns {
             self.fair = Fair::new(&self.policies);
-            self.ready.go_back(Position::default());
+            self.unblock_all();
         }
         self.needs |= Need::Timer as u8 | Need::Turn as u8 | Need::Room as u8;
     }
@@ -328,9 +363,10 @@ impl Queue {
 
     /// When it has to be looked at next.
     pub(crate) fn next_timer(&self) -> u64 {
-        let delay = self.ready.delayed.first().map_or(NEVER, |(at_ms, _)| at_ms);
         let turns = self.fair.as_ref().map_or(NEVER, |fair| fair.next_ms());
-        self.dues.first().min(self.disuse.look_ms).min(delay).min(self.retention.at_ms).min(turns)
+        let messages =
+            self.delays.first_ms().min(self.deadlines.first_ms()).min(self.dead.next_ms());
+        messages.min(self.disuse.look_ms).min(self.retention.at_ms).min(turns)
     }
 
     /// A message was admitted and is on its way into it.
@@ -361,11 +397,8 @@ impl Queue {
             (conditions.size_in(&self.policies, size), Some(conditions.in_queue(&self.policies)))
         };
         let position = self.stored.chunks.push(seq, size, here.as_ref());
-        let (_, index) = split(position);
-        // A chunk begins or ends with a message at its edge.
-        let is_edge = index == 0 || index == CHUNK_ENTRIES - 1;
         self.totals.published += 1;
-        self.needs |= Need::Turn as u8 | if is_edge { Need::Memory as u8 } else { 0 };
+        self.needs |= Need::Turn as u8 | Need::Memory as u8;
         if let Some(here) = here {
             self.note_conditions(Entry { position, seq, size }, &here, conditions.admitted_ms);
         }
@@ -383,28 +416,66 @@ impl Queue {
             return;
         }
         self.has_rare = true;
-        if conditions.deadline_ms != NEVER {
-            self.note_deadline(conditions.deadline_ms);
-        }
+        self.note_deadline(entry.position, conditions.deadline_ms);
         self.ready.note_priority(conditions.priority);
         if conditions.not_before_ms > 0 {
-            let rank = Rank::new(conditions.priority, entry.position);
-            self.ready.delayed.insert((conditions.not_before_ms, rank), entry.size);
-            self.needs(Need::Timer);
+            self.delay(entry.position, conditions.not_before_ms);
         }
     }
 
-    /// Returns true if a message in this range of numbers came back and its record is not applied.
-    pub(crate) fn has_unrecorded_past(&self, first: u64, last: u64) -> bool {
-        self.past.range(first..=last).next().is_some()
+    /// Takes note of the timers and priorities of chunks that were not filled by appends.
+    pub(crate) fn note_chunks(&mut self) {
+        let mut unsorted = Vec::new();
+        for place in &self.stored.chunks.places {
+            let outline = &place.chunk.outline;
+            self.has_rare |= outline.mask & !Rare::TIMES != 0;
+            outline.priorities.iter().for_each(|priority| self.ready.note_priority(priority));
+            self.delays.adopt(place);
+            if self.expires_on_time {
+                self.deadlines.adopt(place);
+            }
+            unsorted.extend((place.chunk.delay.at_ms == 0).then_some(place.number));
+        }
+        unsorted.into_iter().for_each(|number| self.find_delayed(number));
+        self.needs(Need::Timer);
     }
 
+    /// Drops the list that only a dispatch round shortens, in an engine that has none.
+    pub(crate) fn forget_arrivals(&mut self) {
+        self.arrivals.clear();
+    }
+
+    /// Returns true if a message of a chunk has come back and its record is not applied.
+    pub(crate) fn has_unrecorded_past(&self, place: &Place) -> bool {
+        self.unrecorded.range(place.base..=place.last()).next().is_some()
+    }
+
+    /// Returns the past of a message that is in memory.
+    #[inline]
     pub(crate) fn past_of(&self, seq: u64) -> Past {
-        let known = &self.stored.past;
-        if self.past.is_empty() && known.is_empty() {
+        if self.unrecorded.is_empty() && self.stored.chunks.sums.returned == 0 {
             return Past::default();
         }
-        self.past.get(&seq).or_else(|| known.get(&seq)).copied().unwrap_or_default()
+        self.unrecorded.get(&seq).map_or_else(|| self.stored.chunks.past(seq), |it| it.past)
+    }
+
+    /// Calls `see` with the base and all entries of each chunk. Missing pages come from `load`.
+    pub(crate) fn each_chunk<E>(
+        &self,
+        load: &mut impl FnMut(u64, &mut Vec<u8>) -> Result<(), E>,
+        see: &mut dyn FnMut(u64, &Chunk),
+    ) -> Result<(), LoadError<E>> {
+        for Place { base, chunk, .. } in &self.stored.chunks.places {
+            if !chunk.is_cold() {
+                see(*base, chunk);
+                continue;
+            }
+            let (page, mut bytes) = (chunk.page.number, Vec::new());
+            load(page, &mut bytes).map_err(LoadError::Unreadable)?;
+            let loaded = Cold::new(self.id, *base, chunk).loaded(&bytes);
+            see(*base, &loaded.map_err(|cause| LoadError::Page { page, cause })?);
+        }
+        Ok(())
     }
 
     /// What few messages have, of one that is in memory.
@@ -454,16 +525,12 @@ impl Queue {
                 Some(entry)
             }
             Next::Cold(absent) => {
-                self.ask(absent.page, wanted);
+                self.oldest = absent.position;
+                self.ask(&absent, wanted);
                 None
             }
             Next::None => None,
         }
-    }
-
-    /// The chunk that is needed next.
-    pub(crate) fn near(&self) -> u64 {
-        split(self.ready.cursor).0
     }
 
     /// How many messages it has that are not settled.
@@ -472,7 +539,7 @@ impl Queue {
     }
 
     pub(crate) fn counts(&self) -> QueueCounts {
-        let delayed = self.ready.delayed.len();
+        let delayed = self.stored.chunks.sums.delayed.count;
         let (retained, retained_bytes) = self.stored.chunks.retained();
         QueueCounts {
             retained,

@@ -1,11 +1,11 @@
 //! The outcomes of a queue's messages (acknowledged, requeued or dead-lettered), and the records
 //! that store them.
 
-use super::chunks::Entry;
-use super::ready::Rank;
-use super::retention::Fate;
-use super::stored::Past;
-use super::{DeadLetters, Leaving, Need, Queue, Taken};
+use super::chunk::history::Past;
+use super::chunk::states::{State, StateSet};
+use super::chunks::{Entry, Position};
+use super::stored::Fate;
+use super::{DeadLetters, Need, Queue, Taken, Unrecorded};
 use crate::delivery::{Attempts, Cause, ReturnCause};
 use crate::effect::Dropped;
 use crate::effect::Effects;
@@ -54,36 +54,34 @@ impl Queue {
             None => 0,
         };
         let not_before_ms = if delay_ms == 0 { 0 } else { now_ms.saturating_add(delay_ms) };
-        self.note_back((why, text), seq);
-        self.past.insert(seq, Past { attempts, not_before_ms, ..self.past_of(seq) });
-        self.stored.chunks.set_held(position, false);
+        self.note_back(seq, Past { attempts, not_before_ms, ..self.past_of(seq) }, (why, text));
         self.oldest = self.oldest.min(position);
         let has = self.conditions_of(position);
-        let rank = Rank::new(has.priority, position);
-        let keeps_key =
-            has.key != 0 && !self.ready.give_way(has.key, position, &self.stored.chunks);
         if delay_ms == 0 {
-            self.ready.back.insert(rank);
+            self.make_ready(position);
         } else {
-            // With fair share, a message holds its key only from its first delayed retry on.
-            if keeps_key && self.keeps_key_order() {
-                self.ready.hold_key(has.key, position);
-            }
-            self.ready.delayed.insert((not_before_ms, rank), taken.size);
-            self.needs(Need::Timer);
+            self.delay(position, not_before_ms);
         }
-        if !self.dues.is_unused() {
-            self.look_again(position);
+        if has.key != 0 && self.keys.gives_way(has.key, position) {
+            self.release_key(has.key, position);
+        } else if has.key != 0 && self.keeps_key_order() {
+            // With fair share, a message holds its key only from its first return on.
+            self.hold_key(has.key, position);
+            self.keys.note_ready(has.key, position);
         }
+        self.note_deadline(position, has.deadline_ms);
         self.needs(Need::Turn);
         if self.policies.follows_rabbitmq() {
             self.sweep_after_return(now_ms, effects);
         }
     }
 
-    /// Notes that a message came back: a record says so.
-    fn note_back(&mut self, (why, text): (ReturnCause, &str), seq: u64) {
+    /// Notes the new past of a message that has come back, for the next record.
+    fn note_back(&mut self, seq: u64, past: Past, (why, text): (ReturnCause, &str)) {
+        let unrecorded = self.unrecorded.entry(seq).or_default();
+        unrecorded.past = past;
         if self.id.is_durable() {
+            unrecorded.records += 1;
             let text = (!text.is_empty()).then(|| text.into());
             self.came_back.push((why, text, seq));
             self.needs(Need::Record);
@@ -110,26 +108,31 @@ impl Queue {
         effects: &mut Effects,
     ) {
         self.settle(taken, cause, effects);
-        self.note_death(taken.seq, taken.attempts, said);
+        self.note_death(&taken.entry(), (cause, taken.attempts), said);
     }
 
     /// Notes what was said of a message that left just now, if it became a dead letter. A record
     /// says so of a durable one: until it is moved it is one after a restart too.
     pub(crate) fn note_death(
         &mut self,
-        seq: u64,
-        attempts: Attempts,
+        &Entry { position, seq, .. }: &Entry,
+        (cause, attempts): (Cause, Attempts),
         (why, text): (ReturnCause, &str),
     ) {
-        let Some(last) = self.dead.back_mut().filter(|last| last.seq == seq) else { return };
-        last.attempts = attempts;
-        last.text = (!text.is_empty()).then(|| text.into());
+        if let Some(last) = self.dead.listed.back_mut().filter(|last| last.seq == seq) {
+            last.attempts = attempts;
+            last.text = (!text.is_empty()).then(|| text.into());
+        } else if self.stored.chunks.state(position) != State::Dead {
+            return;
+        }
         if self.id.is_durable() {
-            let is_rejected = last.cause == Cause::Rejected;
-            let failed = if is_rejected { REJECTED } else { attempts.failed };
+            let failed = if cause == Cause::Rejected { REJECTED } else { attempts.failed };
             let attempts = Attempts { failed, ..attempts };
-            self.past.insert(seq, Past { attempts, not_before_ms: 0, ..self.past_of(seq) });
-            self.note_back((why, text), seq);
+            self.note_back(
+                seq,
+                Past { attempts, not_before_ms: 0, ..self.past_of(seq) },
+                (why, text),
+            );
         }
     }
 
@@ -149,7 +152,7 @@ impl Queue {
         let mut past = self.past_of(seq);
         past.attempts.failed = REJECTED;
         if self.keeps_failures() {
-            self.past.insert(seq, past);
+            self.unrecorded.entry(seq).or_default().past = past;
         }
     }
 
@@ -160,26 +163,25 @@ impl Queue {
                 || self.past_of(seq).attempts.failed == REJECTED && self.keeps_failures())
     }
 
-    /// Why a message with that past is a dead letter, if it is one.
-    pub(crate) fn cause_of_death(&self, past: &Past) -> Option<Cause> {
-        if past.attempts.failed == REJECTED {
+    /// Returns why a message with this many failed attempts is a dead letter, if it is one.
+    pub(crate) fn cause_of_death(&self, failed: u16) -> Option<Cause> {
+        if failed == REJECTED {
             return Some(Cause::Rejected);
         }
-        let is_last = |max| past.attempts.failed >= max;
-        self.policies.max_attempts.is_some_and(is_last).then_some(Cause::MaxAttempts)
+        self.policies.max_attempts.is_some_and(|max| failed >= max).then_some(Cause::MaxAttempts)
     }
 
     /// Takes a message that nobody holds out for good.
     pub(crate) fn take_out(&mut self, entry: Entry, cause: Cause, effects: &mut Effects) {
-        self.stored.chunks.set_held(entry.position, true);
+        self.stored.chunks.hold(entry.position);
         self.leave(entry, cause, effects);
     }
 
     #[expect(clippy::inline_always, reason = "on the way of every message")]
     #[inline(always)]
     fn leave(&mut self, entry: Entry, cause: Cause, effects: &mut Effects) {
-        if self.has_rare || !self.ready.delayed.is_empty() {
-            self.forget_conditions(&entry);
+        if self.has_rare {
+            self.leave_key(entry.position);
         }
         if cause == Cause::Acked {
             self.totals.acked += 1;
@@ -190,9 +192,8 @@ impl Queue {
         self.left.get_or_insert_default().add(cause, 1);
         effects.note_left(cause, 1);
         if self.becomes_dead_letter(entry.seq, cause) {
-            self.dead.push_back(self.leaving(&entry, cause));
+            self.push_dead_letter(&entry, cause);
             self.note_settling(entry.size);
-            self.needs(Need::Mover);
         } else {
             if is_death(cause) {
                 self.note_discarded();
@@ -220,25 +221,19 @@ impl Queue {
         }
     }
 
-    /// Nobody waits for a message any more: neither for its time nor for its key.
-    fn forget_conditions(&mut self, entry: &Entry) {
-        let has = self.conditions_of(entry.position);
-        let rank = Rank::new(has.priority, entry.position);
-        if !self.ready.delayed.is_empty() {
-            let of_past = self.past_of(entry.seq).not_before_ms;
-            for not_before_ms in [has.not_before_ms, of_past] {
-                self.ready.delayed.remove((not_before_ms, rank));
-            }
-        }
-        if has.key != 0 && self.ready.release_key(has.key, entry.position, &self.stored.chunks) {
-            self.needs(Need::Turn);
+    /// Releases the key of a message that leaves.
+    #[inline(never)]
+    fn leave_key(&mut self, position: Position) {
+        let key = self.conditions_of(position).key;
+        if key != 0 {
+            self.release_key(key, position);
         }
     }
 
     /// Takes a message that nobody holds out of the order: it is about to be moved.
     pub(crate) fn begin_leaving(&mut self, entry: &Entry) {
-        self.stored.chunks.set_held(entry.position, true);
-        self.forget_conditions(entry);
+        self.stored.chunks.hold(entry.position);
+        self.leave_key(entry.position);
         self.note_settling(entry.size);
     }
 
@@ -267,7 +262,8 @@ impl Queue {
         } else {
             self.stored.chunks.kill(position);
             effects.freed.push(seq);
-            if !self.past.is_empty() {
+            self.needs(Need::Memory);
+            if !self.unrecorded.is_empty() {
                 self.forget_history(&[(seq, seq)]);
             }
         }
@@ -277,7 +273,7 @@ impl Queue {
     #[inline(never)]
     fn forget_history(&mut self, ranges: &[SeqRange]) {
         for &(first, last) in ranges.iter().filter(|(first, last)| first <= last) {
-            self.past.extract_if(first..=last, |_, _| true).for_each(drop);
+            self.unrecorded.extract_if(first..=last, |_, _| true).for_each(drop);
             if let Some(suspects) = &mut self.suspects {
                 suspects.clear(first, last);
             }
@@ -319,6 +315,9 @@ impl Queue {
                     let Past { attempts, not_before_ms, .. } = self.past_of(*seq);
                     // One that is gone meanwhile has no past.
                     let has_any = attempts != Attempts::default() || not_before_ms > 0;
+                    if !has_any {
+                        self.note_recorded(*seq);
+                    }
                     has_any.then_some(Back { seq: *seq, attempts, not_before_ms })
                 }));
                 if messages.is_empty() {
@@ -339,6 +338,7 @@ impl Queue {
     pub(crate) fn remove(&mut self, ranges: &[SeqRange], cause: Cause) -> u64 {
         let fate = Fate::from(cause);
         let (gone, bytes) = self.stored.remove(ranges, fate);
+        self.needs(Need::Memory);
         if fate == Fate::Forgotten {
             self.forgot(bytes);
             return gone;
@@ -350,7 +350,7 @@ impl Queue {
         {
             self.note_retained(*first);
         }
-        if !self.past.is_empty() || self.suspects.is_some() {
+        if !self.unrecorded.is_empty() || self.suspects.is_some() {
             self.forget_history(ranges);
         }
         gone
@@ -358,34 +358,30 @@ impl Queue {
 
     /// Applies a record about messages that came back. Says how many of them are there.
     pub(crate) fn note_returned(&mut self, messages: &[Back], note: u64) -> u64 {
-        for Back { seq, attempts, not_before_ms } in messages {
-            let stated = |past: &Past| {
-                past.attempts.deliveries <= attempts.deliveries
-                    && past.attempts.failed <= attempts.failed
-                    && past.not_before_ms == *not_before_ms
-            };
-            if self.past.get(seq).is_some_and(stated) {
-                self.past.remove(seq);
+        let mut count = 0;
+        for back in messages {
+            let is_own = self.note_recorded(back.seq);
+            let Some(position) = self.stored.note_returned(back, note) else { continue };
+            count += 1;
+            // A replayed record has to do what `come_back` did.
+            if !is_own && StateSet::FREE.contains(self.stored.chunks.state(position)) {
+                match back.not_before_ms {
+                    0 => self.make_ready(position),
+                    due_ms => self.delay(position, due_ms),
+                }
             }
         }
-        self.stored.note_returned(messages, note)
+        self.needs(Need::Memory);
+        count
     }
 
-    /// Gives the dead letters that nobody moves yet, as many as are `left`.
-    pub(crate) fn take_dead(&mut self, left: &mut usize, found: &mut Vec<Leaving>) {
-        let count = self.dead.len().min(*left);
-        found.extend(self.dead.drain(..count));
-        *left -= count;
-        if !self.dead.is_empty() {
-            self.needs(Need::Mover);
+    /// Counts off one record about a returned message. Returns false if none was on its way.
+    fn note_recorded(&mut self, seq: u64) -> bool {
+        let Some(Unrecorded { records, .. }) = self.unrecorded.get_mut(&seq) else { return false };
+        *records = records.saturating_sub(1);
+        if *records == 0 {
+            self.unrecorded.remove(&seq);
         }
-    }
-
-    pub(crate) fn leaving(&self, entry: &Entry, cause: Cause) -> Leaving {
-        let Past { attempts, .. } = self.past_of(entry.seq);
-        let note = self.stored.past.get(&entry.seq).map_or(0, |past| past.notes[0]);
-        let Entry { seq, size, .. } = *entry;
-        let (queue, attempts) = (self.id, attempts.known());
-        Leaving { queue, seq, size, cause, attempts, text: None, note, is_unroutable: false }
+        true
     }
 }

@@ -1,22 +1,18 @@
-//! Selects the next message of a queue.
+//! Selects the next message of a queue: the oldest ready one with the highest priority.
 //!
-//! A message is deliverable if it is not held, its delay has passed, it has not expired, and no
-//! other message with its ordering key is being processed. The next message is the oldest one with
-//! the highest priority. A requeued message keeps its original position.
-//!
-//! One cursor per priority passes over the list once. It skips a message that is not deliverable,
-//! which then waits in `delayed` until it is due, or under its key until the key is free. After
-//! that wait, or after a requeue, the message is in `back`, which is checked before the cursors.
-//! This state is volatile: after a restart, the cursors start again at the first message.
+//! One cursor per priority passes over the list once. It skips the messages that are not ready.
+//! When one of those becomes ready, its chunk is noted in `back`, which is checked before the
+//! cursors. This state is volatile: after a restart, the cursors start again at the first message.
 
-use crate::limits::PRIORITY_MAX;
-use crate::queue::chunks::{Chunks, Entry, Next, Position};
-use foldhash::fast::FixedState;
-use hashbrown::HashMap;
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use super::chunk::Chunk;
+use super::chunk::columns::Rare;
+use super::chunk::states::StateSet;
+use super::chunks::{Absent, Chunks, Entry, Next, Position, split};
+use crate::limits::{CHUNK_ENTRIES, PRIORITY_MAX};
+use std::collections::BTreeMap;
+use std::ops::Range;
 
-/// Where a message stands in the order of delivery: by priority, then by place.
+/// A message's place in the order of delivery: by priority, then by position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank(u64);
 
@@ -36,64 +32,37 @@ impl Rank {
         let last = u8::try_from(self.0 >> (u64::BITS - Self::PRIORITY_BITS)).unwrap_or(0);
         PRIORITY_MAX - last
     }
+
+    /// Returns the rank of its chunk's start, and its index in the chunk.
+    fn split(self) -> (Self, usize) {
+        let (_, index) = split(self.position());
+        (Self(self.0 - index as u64), index)
+    }
 }
 
-/// An ordering key that somebody works on, or waits for.
+/// For each priority and chunk, the indexes between which ready messages may be.
 #[derive(Debug, Default)]
-struct Key {
-    /// The message that is unacked, waits for its retry, or is next.
-    holder: Option<Position>,
-    /// Whether the holder is only next, so that an older message can still take its place.
-    is_provisional: bool,
-    /// The other unacked messages with this key. `None` unless the key has been shared.
-    sharers: Option<Vec<Position>>,
-    waiting: BinaryHeap<Reverse<Position>>,
-}
+struct Hints(BTreeMap<Rank, Range<usize>>);
 
-/// Messages that are not due yet, by their due times, with their sizes.
-#[derive(Debug, Default)]
-pub(crate) struct Delayed {
-    sizes: BTreeMap<(u64, Rank), u32>,
-    pub(crate) bytes: u64,
-}
-
-impl Delayed {
-    pub(crate) fn insert(&mut self, key: (u64, Rank), size: u32) {
-        if self.sizes.insert(key, size).is_none() {
-            self.bytes += u64::from(size);
-        }
-    }
-
-    pub(crate) fn remove(&mut self, key: (u64, Rank)) {
-        self.bytes = self.bytes.saturating_sub(self.sizes.remove(&key).map_or(0, u64::from));
-    }
-
-    pub(crate) fn first(&self) -> Option<(u64, Rank)> {
-        self.sizes.first_key_value().map(|(key, _)| *key)
-    }
-
-    pub(crate) fn len(&self) -> u64 {
-        self.sizes.len() as u64
-    }
-
-    #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
-        self.sizes.is_empty()
+impl Hints {
+    fn add(&mut self, chunk: Rank, indexes: Range<usize>) {
+        let known = self.0.entry(chunk).or_insert(indexes.clone());
+        *known = known.start.min(indexes.start)..known.end.max(indexes.end);
     }
 }
 
-/// What belongs to this process.
+/// The next message, or the one whose page has to be loaded to decide.
+pub(crate) type First = Result<Option<(Rank, Entry)>, Absent>;
+
 #[derive(Debug, Default)]
 pub(crate) struct Ready {
-    /// What was never handed over begins here.
+    /// The cursor of priority 0.
     pub(crate) cursor: Position,
-    /// The same for priorities above 0 that occurred, the highest first.
+    /// The cursors of the higher priorities that have occurred, the highest first.
     above: Vec<(u8, Position)>,
-    /// What stands before its cursor and may be next. Some may have left since.
-    pub(crate) back: BTreeSet<Rank>,
-    /// What has to wait, and until when.
-    pub(crate) delayed: Delayed,
-    keys: HashMap<u64, Key, FixedState>,
+    back: Hints,
+    /// The time of the last selection.
+    pub(crate) now_ms: u64,
 }
 
 impl Ready {
@@ -105,183 +74,133 @@ impl Ready {
         }
     }
 
-    /// What nobody holds is looked for again, from a place on.
+    /// Moves all cursors back to a position.
     pub(crate) fn go_back(&mut self, to: Position) {
         let cursors = self.above.iter_mut().map(|(_, cursor)| cursor).chain([&mut self.cursor]);
         cursors.for_each(|cursor| *cursor = (*cursor).min(to));
     }
 
-    /// Returns true if messages go in the order of the list.
+    /// Returns true if messages are delivered in the order of the list.
     pub(crate) fn is_in_order(&self) -> bool {
-        self.above.is_empty() && self.back.is_empty()
+        self.above.is_empty() && self.back.0.is_empty()
     }
 
-    /// The message that is next if nothing but time and its key is in its way. `Err` is the page
-    /// that says more.
+    /// Returns true if a message that a cursor has passed may be ready.
+    pub(crate) fn has_back(&self) -> bool {
+        !self.back.0.is_empty()
+    }
+
+    /// Notes that some of `count` consecutive messages of a chunk have become ready.
+    pub(crate) fn note_ready(&mut self, rank: Rank, count: usize) {
+        if rank.position() < self.cursor_of(rank.priority()) {
+            let (chunk, index) = rank.split();
+            self.back.add(chunk, index..index + count);
+        }
+    }
+
+    /// Returns the first candidate.
     #[inline]
-    pub(crate) fn first(&mut self, chunks: &Chunks) -> Result<Option<(Rank, Entry)>, u64> {
-        let mut back = None;
-        while let Some(rank) = self.back.first() {
-            match chunks.free_at(rank.position()) {
-                Next::Entry(entry) => {
-                    back = Some((*rank, entry));
-                    break;
-                }
-                Next::Cold(absent) => return Err(absent.page),
-                Next::None => {
-                    self.back.pop_first();
-                }
-            }
+    pub(crate) fn first(&mut self, chunks: &Chunks) -> First {
+        if !self.is_in_order() {
+            return self.first_from(0, chunks);
         }
-        for (priority, cursor) in &mut self.above {
-            if back.is_some_and(|(rank, _)| rank.priority() > *priority) {
-                return Ok(back);
-            }
-            match chunks.next_with(*priority, *cursor) {
-                Next::None => *cursor = chunks.end(),
-                next => return choose(back, *priority, next),
-            }
-        }
-        if self.above.is_empty() {
-            choose(back, 0, chunks.next_free(self.cursor))
+        let now_ms = self.now_ms;
+        let next = if chunks.sums.delayed.count == 0 {
+            chunks.search(self.cursor, |chunk, index| chunk.next(&StateSet::READY, index))
         } else {
-            choose(back, 0, chunks.next_with(0, self.cursor))
-        }
+            chunks.search(self.cursor, |chunk, index| chunk.next(visited(chunk, now_ms), index))
+        };
+        self.cursor = next.position().unwrap_or_else(|| chunks.end());
+        ranked(0, next)
     }
 
-    /// Takes a message out of the order: it is handed over, or has to wait.
+    /// Returns the first candidate with at least this priority.
+    #[inline(never)]
+    pub(crate) fn first_from(&mut self, lowest: u8, chunks: &Chunks) -> First {
+        let back = self.first_back(lowest, chunks);
+        let limit = self.back.0.first_key_value().map(|(rank, _)| rank.priority());
+        let now_ms = self.now_ms;
+        let cursors = self.above.iter_mut().map(|(priority, cursor)| (*priority, cursor));
+        let cursors = cursors.chain([(0, &mut self.cursor)]);
+        // A message in `back` is older than the cursor of its priority.
+        for (priority, cursor) in cursors.take_while(|(it, _)| *it >= lowest && Some(*it) > limit) {
+            let next = chunks.search(*cursor, |chunk, index| {
+                chunk.next_with(priority, visited(chunk, now_ms), index..CHUNK_ENTRIES)
+            });
+            *cursor = next.position().unwrap_or_else(|| chunks.end());
+            if next != Next::None {
+                return ranked(priority, next);
+            }
+        }
+        back
+    }
+
+    fn first_back(&mut self, lowest: u8, chunks: &Chunks) -> First {
+        while let Some((rank, indexes)) = self.back.0.first_key_value()
+            && rank.priority() >= lowest
+        {
+            let (priority, (number, _)) = (rank.priority(), split(rank.position()));
+            let passed = self.cursor_of(priority).0.saturating_sub(rank.position().0);
+            let end = indexes.end.min(usize::try_from(passed).unwrap_or(usize::MAX));
+            let next = chunks.place(number).and_then(|place| {
+                let index =
+                    place.chunk.next_with(priority, &StateSet::READY, indexes.start..end)?;
+                Some((index, place.at(index)))
+            });
+            let Some(mut hint) = self.back.0.first_entry() else { break };
+            if let Some((index, next)) = next {
+                hint.get_mut().start = index;
+                return ranked(priority, next);
+            }
+            hint.remove();
+        }
+        Ok(None)
+    }
+
+    /// Moves a cursor after a message that is delivered or has to wait. Returns false if the
+    /// message was not at its cursor.
     #[inline]
-    pub(crate) fn pass(&mut self, rank: Rank) {
-        let (priority, after) = (rank.priority(), Position(rank.position().0 + 1));
+    pub(crate) fn pass(&mut self, rank: Rank) -> bool {
+        let (priority, position) = (rank.priority(), rank.position());
         let mut above = self.above.iter_mut();
         let cursor = match above.find(|(known, _)| priority > 0 && *known == priority) {
             Some((_, cursor)) => cursor,
             None => &mut self.cursor,
         };
-        if after > *cursor {
-            *cursor = after;
-        } else {
-            self.back.remove(&rank);
+        let is_at_cursor = position == *cursor;
+        if is_at_cursor {
+            *cursor = position.after();
         }
+        is_at_cursor
     }
 
-    /// Returns true if the cursor came by that message.
-    fn is_passed(&self, rank: Rank) -> bool {
-        let of_it = self.above.iter().find(|(priority, _)| *priority == rank.priority());
-        rank.position() < of_it.map_or(self.cursor, |(_, cursor)| *cursor)
+    fn cursor_of(&self, priority: u8) -> Position {
+        let of_it = self.above.iter().find(|(known, _)| *known == priority);
+        of_it.map_or(self.cursor, |(_, cursor)| *cursor)
     }
 
-    /// Ends the waiting of messages whose time has come, as many as are `left`. Returns true if
-    /// there were any.
-    pub(crate) fn end_delays(&mut self, now_ms: u64, left: &mut usize) -> bool {
-        let mut has_any = false;
-        while *left > 0
-            && let Some((at_ms, rank)) = self.delayed.first()
-            && at_ms <= now_ms
-        {
-            self.delayed.remove((at_ms, rank));
-            // Otherwise it is found in its order.
-            if self.is_passed(rank) {
-                self.back.insert(rank);
-            }
-            *left -= 1;
-            has_any = true;
-        }
-        has_any
-    }
-
-    /// Returns true if another message holds a key. This one then waits for it.
-    pub(crate) fn has_to_wait(&mut self, key: u64, position: Position) -> bool {
-        let Some(there) = self.keys.get_mut(&key) else { return false };
-        if let Some(next) = there.holder.filter(|it| there.is_provisional && position < *it) {
-            there.waiting.push(Reverse(next));
-            there.holder = Some(position);
-        }
-        let is_busy = there.holder.is_some_and(|holder| holder != position);
-        if is_busy {
-            there.waiting.push(Reverse(position));
-        }
-        is_busy
-    }
-
-    /// Keeps a key for a message, until that leaves.
-    pub(crate) fn hold_key(&mut self, key: u64, position: Position) {
-        let there = self.keys.entry(key).or_default();
-        if *there.holder.get_or_insert(position) == position {
-            there.is_provisional = false;
-        }
-    }
-
-    /// Like [`Self::hold_key`], but only for the message that is next in the key's order.
-    pub(crate) fn confirm_holder(&mut self, key: u64, position: Position) {
-        if let Some(there) = self.keys.get_mut(&key).filter(|it| it.holder == Some(position)) {
-            there.is_provisional = false;
-        }
-    }
-
-    /// Like [`Self::hold_key`], but shares the key if another message holds it. A new leader
-    /// restores several deliveries with one key if their acks were not committed.
-    pub(crate) fn share_key(&mut self, key: u64, position: Position) {
-        let there = self.keys.entry(key).or_default();
-        if *there.holder.get_or_insert(position) != position {
-            there.sharers.get_or_insert_default().push(position);
-        }
-    }
-
-    /// Makes a requeued message wait for its key, if that has been shared. The oldest message then
-    /// gets the key once none is unacked. Returns false if the key has not been shared.
-    pub(crate) fn give_way(&mut self, key: u64, position: Position, chunks: &Chunks) -> bool {
-        let shared = self.keys.get_mut(&key).filter(|it| it.sharers.is_some());
-        let Some(there) = shared else { return false };
-        there.waiting.push(Reverse(position));
-        self.release_key(key, position, chunks);
-        true
-    }
-
-    /// Returns the message that is unacked or waits for its retry.
-    pub(crate) fn holder(&self, key: u64) -> Option<Position> {
-        self.keys.get(&key).filter(|it| !it.is_provisional)?.holder
-    }
-
-    /// Ends a message's hold on its key. Returns true if that lets a waiting message go.
-    pub(crate) fn release_key(&mut self, key: u64, position: Position, chunks: &Chunks) -> bool {
-        let Some(there) = self.keys.get_mut(&key) else { return false };
-        if there.holder.is_some_and(|holder| holder != position) {
-            there.sharers.iter_mut().for_each(|all| all.retain(|it| *it != position));
-            return false;
-        }
-        there.holder = there.sharers.as_mut().and_then(Vec::pop);
-        there.is_provisional = there.holder.is_none();
-        if there.holder.is_some() {
-            return false;
-        }
-        there.sharers = None;
-        while let Some(Reverse(next)) = there.waiting.pop() {
-            if !matches!(chunks.free_at(next), Next::None) {
-                there.holder = Some(next);
-                self.back.insert(Rank::new(0, next));
-                return true;
-            }
-        }
-        self.keys.remove(&key);
-        false
+    /// Returns about the memory of the hints.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.back.0.len() * 40
     }
 }
 
-/// The one that comes first: what is back, or what the cursor of a priority has.
+/// Returns the states at which a cursor stops. It has to see a delayed message that may be due, and
+/// a retry that keeps its ordering key.
+fn visited(chunk: &Chunk, now_ms: u64) -> &'static StateSet {
+    let has_keyed_retries = chunk.outline.mask & Rare::KEYS != 0 && chunk.sums.returned > 0;
+    if chunk.delay.at_ms <= now_ms || has_keyed_retries {
+        &StateSet::READY_OR_DELAYED
+    } else {
+        &StateSet::READY
+    }
+}
+
 #[inline]
-fn choose(
-    back: Option<(Rank, Entry)>,
-    priority: u8,
-    next: Next,
-) -> Result<Option<(Rank, Entry)>, u64> {
-    let is_first = |rank: Rank| back.is_none_or(|(back, _)| rank < back);
+pub(super) fn ranked(priority: u8, next: Next) -> First {
     match next {
-        Next::Entry(entry) => {
-            let rank = Rank::new(priority, entry.position);
-            Ok(if is_first(rank) { Some((rank, entry)) } else { back })
-        }
-        Next::Cold(absent) if is_first(Rank::new(priority, absent.position)) => Err(absent.page),
-        _ => Ok(back),
+        Next::Entry(entry) => Ok(Some((Rank::new(priority, entry.position), entry))),
+        Next::Cold(absent) => Err(absent),
+        Next::None => Ok(None),
     }
 }

@@ -1,8 +1,9 @@
 //! Selects the next message of a queue, and takes it for delivery.
 
-use super::chunks::{Entry, split};
-use super::ready::Rank;
-use super::stored::Past;
+use super::chunk::history::Past;
+use super::chunk::states::{State, StateSet};
+use super::chunks::{Absent, Entry, Position, split};
+use super::ready::{First, Rank, ranked};
 use super::{Need, Queue, Taken};
 use crate::delivery::{Attempts, Cause};
 use crate::effect::Effects;
@@ -14,16 +15,18 @@ impl Queue {
     /// [`STEP_MESSAGES_MAX`] per call.
     #[inline]
     pub(crate) fn next(&mut self, now_ms: u64, effects: &mut Effects) -> Option<Taken> {
+        self.ready.now_ms = now_ms;
+        self.search_keys(effects);
         if self.fair.is_some() {
             return self.next_in_turn(now_ms, effects);
         }
         for _ in 0..STEP_MESSAGES_MAX {
-            let (rank, entry) = match self.ready.first(&self.stored.chunks) {
-                Ok(next) => next?,
-                Err(page) => {
-                    self.ask(page, &mut effects.wanted);
-                    return None;
+            let has_room = !self.has_rare || !self.keys.is_full();
+            let Some((rank, entry)) = self.candidate(has_room, effects) else {
+                if self.search_keys(effects) {
+                    continue;
                 }
+                return None;
             };
             let past = self.past_of(entry.seq);
             let is_free = !self.has_rare && past.not_before_ms == 0 && past.attempts.failed == 0;
@@ -35,6 +38,33 @@ impl Queue {
         // There may be more behind what was in the way.
         self.needs(Need::Turn);
         None
+    }
+
+    /// Returns the first message that may be deliverable, or requests its page.
+    #[inline]
+    pub(super) fn candidate(
+        &mut self,
+        can_start_key: bool,
+        effects: &mut Effects,
+    ) -> Option<(Rank, Entry)> {
+        self.first(can_start_key).unwrap_or_else(|absent| {
+            self.await_page(&absent, effects);
+            None
+        })
+    }
+
+    #[inline]
+    fn first(&mut self, can_start_key: bool) -> First {
+        if can_start_key { self.ready.first(&self.stored.chunks) } else { self.first_at_limit() }
+    }
+
+    /// Returns the first message that needs no further key: it has a priority, or holds its key.
+    #[cold]
+    fn first_at_limit(&mut self) -> First {
+        match self.ready.first_from(1, &self.stored.chunks) {
+            Ok(None) => ranked(0, self.keys.first_ready(&self.stored.chunks)),
+            first => first,
+        }
     }
 
     /// Returns true if nothing is in the way of a message. Otherwise it leaves, or waits.
@@ -49,32 +79,106 @@ impl Queue {
             self.take_out(*entry, Cause::Expired, effects);
             return false;
         }
-        if let Some(cause) = self.cause_of_death(past) {
+        if let Some(cause) = self.cause_of_death(past.attempts.failed) {
             self.take_out(*entry, cause, effects);
             return false;
         }
         let key = if self.keeps_key_order() { has.key } else { 0 };
         let not_before_ms = has.not_before_ms.max(past.not_before_ms);
-        if key != 0 && past.not_before_ms > now_ms && self.ready.has_to_wait(key, entry.position) {
-            // After a restart, an earlier message can hold the key of a retry, which must not lose
-            // its turn.
-            self.ready.pass(rank);
+        // A retry keeps its turn, even if an earlier message has the key after a restart. A message
+        // that was published with a delay joins the line only when it is due.
+        let is_due = not_before_ms <= now_ms && (key == 0 || !self.awaits_round(entry, past));
+        let needs_key = key != 0 && (past.not_before_ms > now_ms || is_due);
+        if needs_key && self.keys.has_to_wait(key, entry.position) {
+            self.block(rank);
             return false;
         }
-        if not_before_ms > now_ms {
+        if !is_due {
             self.ready.pass(rank);
-            self.ready.delayed.insert((not_before_ms, rank), entry.size);
-            self.needs(Need::Timer);
-            if key != 0 && past.not_before_ms > now_ms {
-                // One that is tried again is not overtaken.
-                self.ready.hold_key(key, entry.position);
+            self.delay(entry.position, not_before_ms);
+            if needs_key {
+                self.hold_key(key, entry.position);
             }
             return false;
         }
-        if key != 0 && self.ready.has_to_wait(key, entry.position) {
-            self.ready.pass(rank);
-            return false;
+        true
+    }
+
+    /// Returns true if a message that was published with a delay has to wait for the timers,
+    /// because an older one with its key may be due in the page that they wait for.
+    fn awaits_round(&self, entry: &Entry, past: &Past) -> bool {
+        self.delays.awaited().is_some()
+            && past.not_before_ms == 0
+            && self.stored.chunks.state(entry.position) == State::Delayed
+    }
+
+    /// Marks a message that has joined a line.
+    pub(super) fn block(&mut self, rank: Rank) {
+        self.ready.pass(rank);
+        self.stored.chunks.set_state(rank.position(), State::Blocked);
+        self.needs(Need::Memory);
+    }
+
+    /// Makes all blocked messages ready, so that the cursors put them into their lines again.
+    pub(crate) fn unblock_all(&mut self) {
+        for place in &mut self.stored.chunks.places {
+            if place.chunk.next(&StateSet::BLOCKED, 0).is_some() {
+                place.chunk.set_all(&StateSet::BLOCKED, State::Ready);
+            }
         }
+        self.keys.lines.clear();
+        self.fair.iter_mut().for_each(|fair| fair.lines.clear());
+        self.keys.note_all_ready();
+        self.ready.go_back(Position::default());
+    }
+
+    pub(super) fn hold_key(&mut self, key: u64, position: Position) {
+        self.keys.hold(key, position);
+        self.needs(Need::Memory);
+    }
+
+    /// Ends a message's hold on its key, which lets the next one go.
+    pub(super) fn release_key(&mut self, key: u64, position: Position) {
+        let was_full = self.keys.is_full();
+        if let Some(next) = self.keys.release(key, position, &self.stored.chunks) {
+            self.unblock(next);
+        }
+        if was_full || self.keys.lines.is_searching() {
+            self.needs(Need::Turn);
+        }
+    }
+
+    /// Makes the new holder of a key ready. Its entry need not be in memory.
+    fn unblock(&mut self, position: Position) {
+        let (number, index) = split(position);
+        if let Some(place) = self.stored.chunks.place_mut(number)
+            && place.chunk.states.get(index) == State::Blocked
+        {
+            place.chunk.states.set(index, State::Ready);
+        }
+        self.ready.note_ready(Rank::new(0, position), 1);
+        self.needs(Need::Turn);
+    }
+
+    /// Does one step of the search for the next messages of free keys. Returns false if there is no
+    /// search, or if it waits for a page.
+    #[inline]
+    pub(super) fn search_keys(&mut self, effects: &mut Effects) -> bool {
+        self.has_rare && self.keys.lines.is_searching() && self.search_chunk(effects)
+    }
+
+    #[cold]
+    fn search_chunk(&mut self, effects: &mut Effects) -> bool {
+        let found = self.keys.lines.search(&self.stored.chunks);
+        let Ok(keys) = found.map_err(|absent| self.await_page(&absent, effects)) else {
+            return false;
+        };
+        for key in keys {
+            if let Some(next) = self.keys.promote(key, &self.stored.chunks) {
+                self.unblock(next);
+            }
+        }
+        self.needs(Need::Turn);
         true
     }
 
@@ -92,8 +196,7 @@ impl Queue {
     #[cold]
     pub(crate) fn free_key(&mut self, taken: &Taken) {
         self.end_turn_early(taken);
-        let key = self.conditions_of(taken.position).key;
-        self.ready.release_key(key, taken.position, &self.stored.chunks);
+        self.release_key(self.conditions_of(taken.position).key, taken.position);
     }
 
     /// Takes the message that is [next](Self::next).
@@ -104,23 +207,32 @@ impl Queue {
             self.failures.get_or_insert_default().redelivered += 1;
         }
         let has = self.conditions_of(position);
-        self.stored.chunks.set_held(position, true);
-        self.ready.pass(Rank::new(has.priority, position));
+        self.stored.chunks.hold(position);
+        let is_in_order = self.ready.pass(Rank::new(has.priority, position));
         if self.has_turns() {
             self.take_turn(has.key, now_ms);
             if has.key != 0 {
-                self.ready.confirm_holder(has.key, position);
+                self.keys.confirm_holder(has.key, position);
             }
         } else if has.key != 0 {
-            self.ready.hold_key(has.key, position);
+            self.hold_key(has.key, position);
         }
         let (chunk, _) = split(position);
-        if chunk != self.chunk {
-            // On entering a chunk the one behind it is asked for.
-            self.chunk = chunk;
-            if let Some(page) = self.stored.chunks.cold_behind(position) {
-                self.ask(page, wanted);
-            }
+        if is_in_order && chunk != self.chunk {
+            self.enter_chunk(chunk, wanted);
+        }
+    }
+
+    /// Notes the chunk that a cursor has reached, and requests the page of the one after it.
+    #[cold]
+    fn enter_chunk(&mut self, number: u64, wanted: &mut Vec<u64>) {
+        self.chunk = number;
+        let chunks = &self.stored.chunks;
+        let next = chunks.places.get(chunks.slot(number + 1));
+        if let Some(place) =
+            next.filter(|it| it.chunk.is_cold() && it.chunk.sums.delayed.count == 0)
+        {
+            place.want_once(wanted);
         }
     }
 
@@ -132,15 +244,12 @@ impl Queue {
             return None;
         }
         let has = self.conditions_of(position);
-        self.stored.chunks.set_held(position, true);
-        for due_ms in [has.not_before_ms, past.not_before_ms] {
-            self.ready.delayed.remove((due_ms, Rank::new(has.priority, position)));
-        }
+        self.stored.chunks.hold(position);
         if let Some(fair) = &mut self.fair {
             fair.reopen(has.key);
         }
         if has.key != 0 && self.keeps_key_order() {
-            self.ready.share_key(has.key, position);
+            self.keys.share(has.key, position);
         }
         let attempts = Attempts { deliveries: attempt.saturating_sub(1), ..past.attempts };
         Some(Taken { seq, position, size, attempts })
@@ -154,8 +263,7 @@ impl Queue {
         let is_plain = !self.has_rare
             && !self.has_turns()
             && self.ready.is_in_order()
-            && self.past.is_empty()
-            && self.stored.past.is_empty()
+            && self.unrecorded.is_empty()
             && split(self.ready.cursor).0 == self.chunk;
         let attempts = Attempts::default();
         is_plain
@@ -165,24 +273,46 @@ impl Queue {
             })
     }
 
-    pub(super) fn ask(&mut self, page: u64, wanted: &mut Vec<u64>) {
-        if self.asked != page {
-            self.asked = page;
-            wanted.push(page);
+    /// Requests the page of a message, unless that is on its way.
+    #[cold]
+    pub(super) fn ask(&self, absent: &Absent, wanted: &mut Vec<u64>) {
+        if let Some(place) = self.stored.chunks.place(split(absent.position).0) {
+            place.want_once(wanted);
         }
     }
 
-    /// A page that it asked for came, or will not.
-    pub(crate) fn stop_asking(&mut self, page: u64) {
-        if self.asked == page {
-            self.asked = 0;
+    /// Like [`Self::ask`], for a page that deliveries wait for.
+    #[cold]
+    pub(super) fn await_page(&mut self, absent: &Absent, effects: &mut Effects) {
+        self.awaits_page = true;
+        self.ask(absent, &mut effects.wanted);
+    }
+
+    /// Resumes all work that may have waited for a chunk. Its page has arrived, or has to be
+    /// requested again.
+    pub(crate) fn stop_waiting(&mut self, number: u64) {
+        if let Some(place) = self.stored.chunks.place_mut(number) {
+            *place.is_wanted.get_mut() = false;
         }
+        self.awaits_page = false;
+        self.delays.stop_waiting(number);
+        self.deadlines.stop_waiting(number);
+        self.dead.retry_ms = 0;
         self.look_at_retained();
-        self.needs |= Need::Turn as u8 | Need::Room as u8;
+        self.needs |= Need::Turn as u8 | Need::Room as u8 | Need::Timer as u8 | Need::Memory as u8;
+    }
+
+    /// Returns true if a page is being loaded that has the next message, or one that is due.
+    pub(crate) fn is_loading(&mut self) -> bool {
+        self.delays.awaited().is_some() || self.is_waiting()
     }
 
     /// Returns true if the next message is not in memory.
     pub(crate) fn is_waiting(&mut self) -> bool {
-        self.has_turns() && self.asked != 0 || self.ready.first(&self.stored.chunks).is_err()
+        if self.has_turns() {
+            return self.awaits_page;
+        }
+        self.awaits_page && self.keys.lines.is_searching()
+            || self.first(!self.keys.is_full()).is_err()
     }
 }

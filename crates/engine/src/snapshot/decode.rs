@@ -1,36 +1,35 @@
 //! Decodes a snapshot's root in any format version, and rejects an inconsistent one.
 
+use super::chunks::ChunkReader;
 use super::root::{
-    ALL_ALIVE, INLINE, TO_EXCHANGE, TO_QUEUE, WITH_ALL, WITH_BITS, WITH_DEADLINES, WITH_FAILED,
-    WITH_LENDER, WITH_MORE, WITH_RARE, WITH_RETAINED, WITHOUT_FAILED, version_of,
+    EXTENDED, TO_EXCHANGE, TO_QUEUE, WITH_ALL, WITH_FAILED, WITH_RARE, WITHOUT_FAILED, version_of,
 };
 use crate::collections::bytes::{Bad, Input};
-use crate::conditions::NEVER;
 use crate::delivery::Attempts;
 use crate::exchange::{Exchange, ExchangeKind, ExchangeSpec, Table, Target};
 use crate::id::WorkerId;
-use crate::limits::CHUNK_ENTRIES;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
-use crate::queue::chunk::{Bits, Chunk, Entries, Outline, Rare, Retained, Row, set_bits};
+use crate::queue::chunk::history::Past;
+use crate::queue::chunk::states::StateSet;
 use crate::queue::chunks::Chunks;
-use crate::queue::page::{row_bytes, take_rare};
-use crate::queue::priorities::Priorities;
-use crate::queue::stored::{Past, Stored};
+use crate::queue::stored::Stored;
 use crate::queue::{Queue, QueuePolicies};
 use crate::record::WorkerKind;
 use crate::snapshot::{OUTDATED, more};
 use crate::state::durable::DurableState;
 use crate::state::task::Task;
-use std::collections::BTreeMap;
 
-/// Decodes a root into the durable state and queues, and adds its page numbers to `pages`.
-pub(crate) fn decode(root: &[u8], pages: &mut Vec<u64>) -> Result<(DurableState, Vec<Queue>), Bad> {
+/// Decodes a root into the durable state and queues, and adds its pages with their sizes to `pages`.
+pub(crate) fn decode(
+    root: &[u8],
+    pages: &mut Vec<(u64, u32)>,
+) -> Result<(DurableState, Vec<Queue>), Bad> {
     let mut input = Input::new(root);
     let version = input.u32()?;
     if version < WITHOUT_FAILED {
         return Err(Bad { at: 0, what: OUTDATED });
     }
-    if version > WITH_ALL {
+    if version > EXTENDED {
         return Err(Bad { at: 0, what: "unknown snapshot version" });
     }
     let mut durable = DurableState {
@@ -54,8 +53,9 @@ pub(crate) fn decode(root: &[u8], pages: &mut Vec<u64>) -> Result<(DurableState,
         durable.add_namespace(id, take_name(&mut input)?);
     }
     let mut queues: Vec<Queue> = Vec::new();
+    let mut chunks = ChunkReader::new(version);
     for _ in 0..input.count(22)? {
-        let queue = take_queue(&mut input, version, pages)?;
+        let queue = take_queue(&mut input, &mut chunks, pages)?;
         let id = queue.id;
         let is_known = durable.namespaces.contains_key(&queue.namespace);
         let is_new = queues.last().is_none_or(|last| last.id < id);
@@ -77,14 +77,14 @@ pub(crate) fn decode(root: &[u8], pages: &mut Vec<u64>) -> Result<(DurableState,
     }
     take_names(&mut input, &mut durable, &queues)?;
     take_workers(&mut input, &mut durable, &queues)?;
-    if version == WITH_ALL {
+    if version >= WITH_ALL {
         more::take(&mut input, &mut durable, pages)?;
     }
     if input.left() > 0 {
         return Err(input.bad("extra bytes after the end"));
     }
     // What made the last version necessary may be gone from a chunk whose other messages are there.
-    if version < WITH_RARE && version != version_of(queues.iter()) {
+    if version < WITH_RARE && version != version_of(queues.iter(), false) {
         return Err(Bad { at: 0, what: "the contents do not match the declared version" });
     }
     Ok((durable, queues))
@@ -173,7 +173,12 @@ fn take_tags(input: &mut Input<'_>) -> Result<Vec<(u8, u64)>, Bad> {
     (0..input.count(9)?).map(|_| Ok((input.u8()?, input.u64()?))).collect()
 }
 
-fn take_queue(input: &mut Input<'_>, version: u32, pages: &mut Vec<u64>) -> Result<Queue, Bad> {
+fn take_queue(
+    input: &mut Input<'_>,
+    reader: &mut ChunkReader,
+    pages: &mut Vec<(u64, u32)>,
+) -> Result<Queue, Bad> {
+    let version = reader.version;
     let (id, namespace) = (QueueId(input.u32()?), NamespaceId(input.u32()?));
     let policies = if version >= WITH_RARE {
         let len = input.count(1)?;
@@ -183,7 +188,7 @@ fn take_queue(input: &mut Input<'_>, version: u32, pages: &mut Vec<u64>) -> Resu
     };
     let policies = policies.ok_or(input.bad("invalid queue settings"))?;
     let name = take_name(input)?;
-    let mut past = BTreeMap::new();
+    let mut past = Vec::new();
     for _ in 0..input.count(10)? {
         let (seq, deliveries) = (input.u64()?, input.u16()?);
         let failed = if version >= WITH_FAILED { input.u16()? } else { 0 };
@@ -194,156 +199,30 @@ fn take_queue(input: &mut Input<'_>, version: u32, pages: &mut Vec<u64>) -> Resu
                 *note = input.u64()?;
             }
         }
-        past.insert(seq, known);
+        past.push((seq, known));
     }
-    let suspect_below = if version == WITH_ALL { input.u64()? } else { 0 };
-    let mut chunks = Chunks::default();
-    let mut previous = None;
-    let count = input.count(21)?;
-    for nth in 0..count {
-        let tag = input.u8()?;
-        let flags = if version == WITH_ALL { tag & (WITH_RETAINED | WITH_LENDER) } else { 0 };
-        let tag = tag - flags;
-        let base = input.u64()?;
-        let added = tag.saturating_sub(1) / 3 * 3;
-        let mask = match added {
-            0 => 0,
-            WITH_DEADLINES => Rare::DEADLINES,
-            WITH_MORE if version >= WITH_RARE => input.u8()?,
-            _ => return Err(input.bad("invalid chunk type")),
-        };
-        let is_known = mask <= Rare::ALL && (added < WITH_MORE || mask & !Rare::DEADLINES != 0);
-        let mut chunk = match tag - added {
-            INLINE if is_known => take_inline(input, nth + 1 == count, (added, mask))?,
-            tag @ (ALL_ALIVE | WITH_BITS) if is_known => take_paged(input, tag, (added, mask))?,
-            _ => return Err(input.bad("invalid chunk type")),
-        };
-        take_flagged(input, flags, &mut chunk)?;
-        let last = base.checked_add(u64::from(chunk.last_delta()));
-        if previous >= Some(base) || last.is_none() {
-            return Err(input.bad("invalid chunk numbers"));
-        }
-        previous = last;
-        if chunk.page != 0 {
-            pages.push(chunk.page);
-        }
-        chunks.adopt(base, Box::new(chunk));
+    let suspect_below = if version >= WITH_ALL { input.u64()? } else { 0 };
+    let mut chunks = reader.take(input, pages)?;
+    if !past.is_sorted_by(|one, other| one.0 < other.0) {
+        return Err(input.bad("invalid order of returned messages"));
     }
+    past.into_iter().for_each(|(seq, past)| add_past(&mut chunks, seq, past));
     let mut queue = Queue::new(id, namespace, name, policies);
-    queue.stored = Stored { chunks, past, suspect_below };
+    queue.stored = Stored { chunks, suspect_below };
     Ok(queue)
 }
 
-/// Reads a chunk's retention data and the owner of its page.
-fn take_flagged(input: &mut Input<'_>, flags: u8, chunk: &mut Chunk) -> Result<(), Bad> {
-    if flags & WITH_RETAINED != 0 {
-        let sums = if chunk.is_cold() { Some((input.u32()?, input.u64()?)) } else { None };
-        let len = if chunk.is_cold() { chunk.len() } else { chunk.alive };
-        let bits = take_words(input, len as usize)?;
-        let count: u32 = bits.iter().map(|word| word.count_ones()).sum();
-        let is_alive = bits.iter().zip(&chunk.bits).all(|(kept, alive)| kept & !alive == 0);
-        let size = |index| chunk.entry(index).map_or(0, |(_, size)| u64::from(size));
-        let (told, bytes) = sums.unwrap_or_else(|| (count, set_bits(&bits).map(size).sum()));
-        if !is_alive || count == 0 || told != count || bytes > chunk.bytes {
-            return Err(input.bad("invalid retention data in a chunk"));
-        }
-        chunk.retained = Some(Box::new(Retained::new(&bits, count, bytes)));
-        chunk.hold_retained();
+/// Gives a message its past, unless it is known to be gone.
+fn add_past(chunks: &mut Chunks, seq: u64, past: Past) {
+    let Some(place) = chunks.around(seq) else { return };
+    let state = chunks.get(seq).map(|entry| chunks.state(entry.position));
+    if state.map_or(place.chunk.is_cold(), |state| StateSet::UNHANDLED.contains(state)) {
+        let delta = place.delta(seq);
+        chunks.edit(place.number, |chunk| {
+            chunk.set_past(delta, past);
+            if past.not_before_ms > 0 && chunk.delay.at_ms > 0 {
+                chunk.presume_delayed();
+            }
+        });
     }
-    if flags & WITH_LENDER != 0 {
-        if !chunk.is_cold() {
-            return Err(input.bad("invalid chunk page"));
-        }
-        chunk.lender = Some(QueueId(input.u32()?));
-    }
-    Ok(())
-}
-
-/// Reads a chunk whose entries are in the root. The last chunk of a queue keeps growing.
-fn take_inline(
-    input: &mut Input<'_>,
-    is_last: bool,
-    (added, mask): (u8, u8),
-) -> Result<Chunk, Bad> {
-    let count = input.count(8 + row_bytes(mask))?;
-    if count == 0 || count >= CHUNK_ENTRIES {
-        return Err(input.bad("invalid chunk entries"));
-    }
-    let mut rows: Vec<Row> = Vec::with_capacity(count);
-    let mut rare = Rare::default();
-    for _ in 0..count {
-        let (delta, size) = (input.u32()?, input.u32()?);
-        if rows.last().map_or(delta > 0, |last| last.delta >= delta) {
-            return Err(input.bad("invalid chunk entries"));
-        }
-        rows.push(Row { delta, size });
-        if added == WITH_DEADLINES {
-            rare.deadlines.push(input.u64()?);
-        }
-    }
-    if added == WITH_MORE {
-        rare = take_rare(mask, count, input)?.map(|rare| *rare).unwrap_or_default();
-    }
-    let mut chunk = Chunk::growing(if is_last { count } else { 0 });
-    for (index, Row { delta, size }) in rows.into_iter().enumerate() {
-        chunk.push(delta, size, Some(&rare.at(index)));
-    }
-    if chunk.outline.mask != mask {
-        return Err(input.bad("invalid entry attributes in a chunk"));
-    }
-    if !is_last {
-        chunk.close();
-        chunk.thin_out();
-    }
-    Ok(chunk)
-}
-
-fn take_paged(input: &mut Input<'_>, tag: u8, (added, mask): (u8, u8)) -> Result<Chunk, Bad> {
-    let mut chunk = Chunk::growing(0);
-    chunk.page = input.u64()?;
-    chunk.len = input.u32()?;
-    chunk.page_len = chunk.len;
-    chunk.last_delta = input.u32()?;
-    chunk.alive = input.u32()?;
-    chunk.bytes = input.u64()?;
-    let earliest = if added > 0 { input.u64()? } else { NEVER };
-    let priorities =
-        if added == WITH_MORE { Priorities::decode(input)? } else { Priorities::default() };
-    let begun_ms = if mask & Rare::TIMES != 0 { input.u64()? } else { 0 };
-    chunk.outline = Outline { mask, earliest, priorities, begun_ms };
-    chunk.entries = Entries::Cold;
-    let len = chunk.len as usize;
-    let fits = (1..=CHUNK_ENTRIES).contains(&len) && chunk.last_delta >= chunk.len - 1;
-    let has = |is: bool, bit: u8| is == (mask & bit != 0);
-    if !has(earliest != NEVER, Rare::DEADLINES) || !has(!priorities.is_empty(), Rare::PRIORITIES) {
-        return Err(input.bad("invalid entry attributes in a chunk"));
-    }
-    if chunk.page == 0 || !fits || chunk.bytes > u64::from(chunk.alive) * u64::from(u32::MAX) {
-        return Err(input.bad("invalid chunk totals"));
-    }
-    if tag == ALL_ALIVE {
-        for (nth, word) in chunk.bits[..len.div_ceil(64)].iter_mut().enumerate() {
-            *word = u64::MAX >> (64 - (len - nth * 64).min(64));
-        }
-    } else {
-        chunk.bits = take_words(input, len)?;
-    }
-    let alive: u32 = chunk.bits.iter().map(|word| word.count_ones()).sum();
-    if alive != chunk.alive || alive == 0 {
-        return Err(input.bad("invalid chunk bitmap"));
-    }
-    Ok(chunk)
-}
-
-/// Reads a bitmap with one bit per entry.
-fn take_words(input: &mut Input<'_>, len: usize) -> Result<Bits, Bad> {
-    let mut bits: Bits = [0; _];
-    for (nth, word) in bits[..len.div_ceil(64)].iter_mut().enumerate() {
-        let ends = (len - nth * 64).min(64);
-        *word = input.u64()?;
-        if *word & !(u64::MAX >> (64 - ends)) != 0 {
-            return Err(input.bad("a bit is set after the last entry"));
-        }
-    }
-    Ok(bits)
 }

@@ -11,11 +11,12 @@
 use crate::collections::bytes::{Bad, Input, put_count, put_u32, put_u64};
 use crate::engine::Engine;
 use crate::name::NamespaceId;
-use crate::queue::page::{Contents, Page, put_keys, take_keys};
+use crate::queue::page::{Contents, put_keys, take_keys};
 use crate::record::UsedKey;
 use crate::setting::definition::Definition;
 use crate::snapshot::decode::take_name;
-use crate::snapshot::root::{Paging, put_name};
+use crate::snapshot::pages::Paging;
+use crate::snapshot::root::put_name;
 use crate::state::dedup::Part;
 use crate::state::durable::DurableState;
 use crate::state::schedule::Schedule;
@@ -23,6 +24,8 @@ use std::sync::Arc;
 
 const PAGED: u8 = 1;
 const INLINE: u8 = 2;
+/// The size that a page of keys counts as.
+const PAGE_BYTES: u32 = 32 << 10;
 
 /// Returns true if nothing of that is there.
 pub(super) fn is_empty(durable: &DurableState) -> bool {
@@ -42,13 +45,10 @@ pub(super) fn put(durable: &DurableState, paging: &mut Paging<'_>, out: &mut Vec
         }
         let mut page = part.page;
         if page == 0 {
-            page = *paging.next_page;
-            *paging.next_page += 1;
-            let contents = Contents::Keys(Arc::clone(&part.keys));
-            paging.new.push(Page { number: page, contents });
+            page = paging.add(Contents::Keys(Arc::clone(&part.keys)));
             paging.fresh_keys.push((place, page));
         }
-        paging.all.push(page);
+        paging.all.push((page, PAGE_BYTES));
         out.push(PAGED);
         put_u64(out, page);
         put_u64(out, part.until_ms);
@@ -76,13 +76,13 @@ pub(super) fn put(durable: &DurableState, paging: &mut Paging<'_>, out: &mut Vec
 pub(super) fn take(
     input: &mut Input<'_>,
     durable: &mut DurableState,
-    pages: &mut Vec<u64>,
+    pages: &mut Vec<(u64, u32)>,
 ) -> Result<(), Bad> {
     for _ in 0..input.count(5)? {
         match input.u8()? {
             PAGED => {
                 let (page, until_ms) = (input.u64()?, input.u64()?);
-                pages.push(page);
+                pages.push((page, PAGE_BYTES));
                 durable.used_keys.adopt(Part { until_ms, page, ..Part::default() });
             }
             INLINE => {

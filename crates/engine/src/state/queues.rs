@@ -1,22 +1,27 @@
 //! All queues of a shard, and the lists of those that have pending work.
 
 use crate::conditions::NEVER;
-use crate::effect::Effects;
 use crate::name::QueueId;
-use crate::queue::expiry::Loads;
+use crate::queue::chunk::residency::PagingMode;
+use crate::queue::fork::SharedChunks;
+use crate::queue::usage::IndexUsage;
 use crate::queue::{Need, Queue};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use std::collections::{BTreeSet, VecDeque};
-
-/// Chunks that are loaded at a time because they are due.
-const LOADS_MAX: usize = 8;
 
 /// The queues, by number.
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
     pub(crate) all: HashMap<QueueId, Queue, FixedState>,
     pub(crate) lists: Lists,
+    pub(crate) shared: SharedChunks,
+    /// The sum of the queues' last measurements.
+    pub(crate) usage: IndexUsage,
+    /// The number of installed pages.
+    pub(crate) loads: u64,
+    /// The number and memory of those since room was last made for more.
+    pub(crate) recent_loads: (u32, u64),
 }
 
 /// Queues that need something.
@@ -30,12 +35,14 @@ pub(crate) struct Lists {
     pub(crate) unwritten: Vec<QueueId>,
     /// When each has to be looked at: messages may be over, or the queue disused.
     pub(crate) timers: BTreeSet<(u64, QueueId)>,
-    /// Chunks that are due and not in memory.
-    pub(crate) loads: Loads,
     /// Those with dead letters.
     pub(crate) dead: VecDeque<QueueId>,
-    /// Those that may have chunks whose entries can leave memory.
+    /// Those whose memory has to be measured again.
+    unmeasured: Vec<QueueId>,
+    /// Those with entries that can leave memory.
     pub(crate) large: BTreeSet<QueueId>,
+    /// Those that use ordering keys.
+    pub(crate) keyed: BTreeSet<QueueId>,
     /// Those that were forked from others: the pages of their chunks may name these.
     pub(crate) forks: BTreeSet<QueueId>,
 }
@@ -72,8 +79,9 @@ impl Lists {
         if is_new(Need::Timer) {
             self.set_timer(queue);
         }
-        if is_new(Need::Memory) && queue.id.is_durable() {
-            self.large.insert(queue.id);
+        if is_new(Need::Memory) {
+            queue.filed |= Need::Memory as u8;
+            self.unmeasured.push(queue.id);
         }
     }
 
@@ -123,7 +131,8 @@ impl Queues {
         if self.lists.forks.contains(&to) || !self.get(to).is_some_and(is_new) {
             return false;
         }
-        let chunks = self.edit(from, |queue| queue.fork(first)).unwrap_or_default();
+        let source = self.all.get_mut(&from);
+        let chunks = source.map(|queue| queue.fork(first, &mut self.shared)).unwrap_or_default();
         let has_any = !chunks.is_empty();
         self.lists.forks.insert(to);
         self.edit(to, |queue| queue.adopt(chunks));
@@ -140,7 +149,9 @@ impl Queues {
     pub(crate) fn remove(&mut self, id: QueueId) -> Option<Queue> {
         let queue = self.all.remove(&id)?;
         self.lists.timers.remove(&(queue.timer, id));
+        self.usage.replace(&queue.usage, &IndexUsage::default());
         self.lists.large.remove(&id);
+        self.lists.keyed.remove(&id);
         self.lists.forks.remove(&id);
         Some(queue)
     }
@@ -152,23 +163,21 @@ impl Queues {
         durable
     }
 
-    /// Asks for the next chunks that are due and not in memory.
-    pub(crate) fn load_due(&mut self, effects: &mut Effects) {
-        let loads = &mut self.lists.loads;
-        if loads.asked.is_empty() && loads.waiting.is_empty() {
-            return;
-        }
-        let mut page_of = |(id, base): (QueueId, u64)| {
-            let place = self.all.get_mut(&id)?.stored.chunks.find(base)?;
-            place.chunk.is_cold().then_some(place.chunk.page)
-        };
-        loads.asked.retain(|(chunk, page)| page_of(*chunk) == Some(*page));
-        while loads.asked.len() < LOADS_MAX
-            && let Some(chunk) = loads.waiting.pop_front()
-        {
-            if let Some(page) = page_of(chunk) {
-                loads.asked.push((chunk, page));
-                effects.wanted.push(page);
+    /// Measures the queues that have changed.
+    pub(crate) fn measure(&mut self, mode: PagingMode) {
+        let Lists { unmeasured, large, keyed, .. } = &mut self.lists;
+        for id in unmeasured.drain(..) {
+            let Some(queue) = self.all.get_mut(&id) else { continue };
+            queue.filed &= !(Need::Memory as u8);
+            let (usage, can_shrink) = queue.measure(mode);
+            self.usage.replace(&queue.usage, &usage);
+            queue.usage = usage;
+            for (set, is_member) in [(&mut *large, can_shrink), (&mut *keyed, usage.keys > 0)] {
+                if is_member {
+                    set.insert(id)
+                } else {
+                    set.remove(&id)
+                };
             }
         }
     }

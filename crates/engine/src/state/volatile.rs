@@ -56,7 +56,7 @@ pub(crate) struct VolatileState {
     pub(crate) waiting_outputs: BTreeMap<QueueId, (u32, BTreeSet<SessionId>)>,
     /// For each queue, the queues that its jobs have found full, and until when that counts.
     pub(crate) output_targets: BTreeMap<QueueId, BTreeMap<QueueId, u64>>,
-    /// Dead letters of before the opening that are still in their queues; the oldest last.
+    /// The chunks that may have dead letters from before the opening, the oldest last.
     pub(crate) unmoved: Vec<(QueueId, u64)>,
     /// Queues that go because nobody uses them any more, and why: their subscribers are told.
     pub(crate) marked: Vec<QueueId>,

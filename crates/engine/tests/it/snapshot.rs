@@ -157,10 +157,11 @@ fn what_was_not_committed_is_written_again() {
     let lost = bench.engine.snapshot(&mut bench.next_page);
     assert_eq!((lost.pages.len(), bench.next_page), (1, 2));
     bench.engine.snapshot_done(false);
+    drop(lost);
     let mut referred = 0;
     bench.engine.pages(&mut |_| referred += 1);
     assert_eq!(referred, 0);
-    assert_eq!(bench.engine.evict(0), ENTRIES * 8, "no page, no eviction");
+    assert_eq!(bench.engine.evict(0), 2 * ENTRIES * 8, "no page, no eviction");
     let (_, new) = bench.snapshot();
     assert_eq!((new, bench.next_page), (1, 3), "under another number");
 }
@@ -235,7 +236,7 @@ fn few_living_messages_of_many_keep_little() {
         let base = first + chunk * ENTRIES;
         bench.settle(0, &[(base, base + 1000), (base + 1002, base + ENTRIES - 1)]);
     }
-    assert_eq!(bench.engine.evict(0), 0, "no chunk keeps entries for one message");
+    assert_eq!(bench.engine.evict(0), 8 * 10, "each chunk keeps only its last entry");
     let (root, new) = bench.snapshot();
     assert_eq!(new, 0);
     assert!(root.len() < 400, "{} bytes", root.len());

@@ -223,7 +223,9 @@ fn of_broker(broker: &Broker, is_visible: &dyn Fn(&str) -> bool, queues_max: usi
         (Labels::from(labels.map(|(name, value)| (name, value.to_owned()))), *count)
     });
     let drops = metrics.drops.iter().map(|(reason, count)| (label("reason", reason), *count));
+    let memory = metrics.memory.iter().map(|(part, bytes)| (label("part", part), *bytes));
     all.extend([
+        Metric::new("memory_part_bytes", "Estimated memory of each part of the broker.", memory),
         Metric::new(
             "connections",
             "Client connections. For HTTP, these are WebSockets and event streams.",

@@ -50,6 +50,9 @@ pub(crate) struct Timing {
     pub(crate) has_small_segments: bool,
     /// Whether the cache is so small that deliveries read their bodies from the disk.
     pub(crate) has_small_cache: bool,
+    /// Whether the queue index has no budget, so that every entry leaves memory when it can.
+    #[serde(default)]
+    pub(crate) has_small_index: bool,
 }
 
 pub(crate) struct World {
@@ -111,6 +114,9 @@ impl World {
         }
         if self.timing.has_small_cache {
             options.cache_bytes_max = 2 << 10;
+        }
+        if self.timing.has_small_index {
+            options.chunk_bytes_max = 0;
         }
         options
     }

@@ -180,6 +180,14 @@ impl Store for TableStore {
         self.pipeline.in_flight_bytes()
     }
 
+    fn cache_bytes(&self) -> usize {
+        self.pipeline.cache_bytes()
+    }
+
+    fn free_cache(&self) {
+        self.pipeline.free_cache();
+    }
+
     fn cached(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Batch>, Offset)> {
         // The caller then uses `read`, which waits for the lease.
         if self.catalog.link.is_stale() { None } else { self.pipeline.cached(lane, seq) }

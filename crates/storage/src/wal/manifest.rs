@@ -16,7 +16,7 @@ use crate::frame::{Fields, LaneId, Seq, le_u32, le_u64, origin, put, raise};
 use crate::wal::segment::Segment;
 
 /// The highest version of a folder that this code reads.
-pub const FORMAT_VERSION: u32 = 14;
+pub const FORMAT_VERSION: u32 = 15;
 /// The lowest one, which a folder keeps until something is written to it that needs another.
 const FIRST_VERSION: u32 = 2;
 /// The files of the two copies.

@@ -268,6 +268,14 @@ impl Store for Wal {
         self.pipeline.in_flight_bytes()
     }
 
+    fn cache_bytes(&self) -> usize {
+        self.pipeline.cache_bytes()
+    }
+
+    fn free_cache(&self) {
+        self.pipeline.free_cache();
+    }
+
     fn cached(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Batch>, Offset)> {
         self.pipeline.cached(lane, seq)
     }

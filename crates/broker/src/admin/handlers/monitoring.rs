@@ -25,9 +25,16 @@ pub(super) async fn read(
 ) -> Result<Merged<Answer>, Refused> {
     match request {
         Request::List(list) => Box::pin(lists::page(session, list)).await,
-        Request::Stats => Ok(session.merged_stats().await?.map(|stats| Answer::Stats {
-            counters: stats.iter().map(|(name, value)| (name.to_owned(), value)).collect(),
-        })),
+        Request::Stats => {
+            let stats = session.merged_stats().await?;
+            // Shards that have not responded would only delay the result again.
+            let memory =
+                if stats.missing.is_empty() { session.memory_counters().await } else { Vec::new() };
+            Ok(stats.map(|stats| {
+                let counters = stats.iter().map(|(name, value)| (name.to_owned(), value));
+                Answer::Stats { counters: counters.chain(memory).collect() }
+            }))
+        }
         Request::Overview { sort, count } => {
             let (sort, count) = (sort_key(sort.as_deref())?, count.unwrap_or(QUEUES_SHOWN));
             let merged = Box::pin(session.merged_overview(sort, count)).await?;

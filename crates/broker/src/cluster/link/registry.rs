@@ -108,6 +108,7 @@ registry! {
     crate::admin::router::merged::calls::ReadQueueEntries,
     crate::admin::router::merged::calls::ReadQueueHistory<'_>,
     crate::admin::router::merged::calls::ReadStats,
+    crate::admin::memory::ReadMemory,
     crate::admin::router::merged::calls::ReadTotals,
     crate::admin::moving::MoveMessages<'_>,
     crate::admin::purge::Purge<'_>,

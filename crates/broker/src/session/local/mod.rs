@@ -117,7 +117,7 @@ impl ShardSession {
         in_flight_bytes_max: usize,
     ) -> Self {
         let publisher = envelope::publisher(&reporter.party.user, &outbox.client().id);
-        let known = Destinations::new(Arc::clone(&shard.routes_shared), publisher);
+        let known = Destinations::new(Arc::clone(&shard.memory.routes), publisher);
         Self {
             shard,
             jobs,
@@ -297,12 +297,13 @@ impl ShardSession {
         mut step: impl FnMut(&mut Engine, &mut Effects) -> Result<Option<T>, Refusal>,
     ) -> Result<T, Refusal> {
         let shard = Arc::clone(&self.shard);
+        let deadline = tokio::time::Instant::now() + PAGE_PATIENCE;
         loop {
             let loaded = shard.loaded.notified();
             if let Some(done) = self.step(&mut step)?? {
                 return Ok(done);
             }
-            page_loaded(loaded).await?;
+            tokio::time::timeout_at(deadline, loaded).await.map_err(|_| Refusal::BodyUnreadable)?;
         }
     }
 }

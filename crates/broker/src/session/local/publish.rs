@@ -249,7 +249,8 @@ impl ShardSession {
     /// Waits until the WAL may have capacity again.
     pub(crate) async fn log_room(&self) {
         let room = self.shard.room.notified();
-        if self.shard.store.in_flight_bytes() > self.in_flight_bytes_max / 2 {
+        let is_busy = self.shard.store.in_flight_bytes() > self.in_flight_bytes_max / 2;
+        if is_busy || self.shard.is_waiting_for_index() {
             // The timeout covers a notification that was sent before this wait began.
             let _ = tokio::time::timeout(std::time::Duration::from_millis(20), room).await;
         } else {

@@ -112,7 +112,7 @@ impl ShardSession {
         self.flight.land(state.applied);
         let flight_bytes_max = shard.memory_bounds.connection_max_bytes() / 2;
         self.waits_for = bytes.and_then(|more| self.flight.has_to_land(more, flight_bytes_max));
-        if self.waits_for.is_some() {
+        if self.waits_for.is_some() || bytes.is_some() && shard.is_waiting_for_index() {
             self.hold = None;
             return Err(Backpressure);
         }

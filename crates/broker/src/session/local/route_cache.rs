@@ -1,14 +1,13 @@
 //! A session's cache of destinations and their routes.
 //!
-//! Lookups by name do not copy the name. Each session can cache [`ROUTES_MIN`] routes, and further
-//! ones count toward a limit that all sessions of the shard share. Above that limit, one random
-//! entry is evicted for each new one. A publisher that cycles through more destinations than fit
+//! Lookups by name do not copy the name. The caches of all sessions share one budget. Above it,
+//! random entries are evicted for the new ones. A publisher that cycles through more than fit
 //! therefore still gets some hits, and unused entries are eventually removed.
 
 use super::publish::DestinationId;
 use super::way::{Owners, Share};
 use crate::delivery::live_router::LiveTargets;
-use crate::limits::{ROUTES_MIN, ROUTES_SHARED_MAX};
+use crate::memory::routes::{RouteBudget, RouteShare};
 use crate::message::destination::Destination;
 use crate::message::envelope;
 use courant_engine::exchange::ALL_TOPICS;
@@ -21,7 +20,11 @@ use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use std::hash::BuildHasher;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// About the allocations of a cached route, apart from its name and its recipients.
+const ALLOCATED_BYTES: usize = 160;
+/// A session without new destinations checks the budget after this many batches.
+const RECOUNT_BATCHES: u32 = 64;
 
 /// A destination and its cached route.
 pub(crate) struct CachedRoute {
@@ -52,6 +55,8 @@ pub(crate) struct CachedRoute {
     plan: Option<Planned>,
     /// The recipients by this broker's routing table, and the number of route changes at the time.
     pub(crate) last_plan: Option<(Arc<Plan>, u64)>,
+    /// The memory with which it was counted, or 0.
+    counted_bytes: usize,
 }
 
 /// The recipients that the sender has chosen, and the last batch that has used them.
@@ -132,7 +137,14 @@ impl CachedRoute {
             share: Share::Whole,
             plan: None,
             last_plan: None,
+            counted_bytes: 0,
         }
+    }
+
+    /// Returns about the memory that it has allocated.
+    fn heap_bytes(&self) -> usize {
+        let queues = self.route.as_ref().map_or(0, |it| it.durable.len() + it.transient.len() * 4);
+        ALLOCATED_BYTES + self.text.bytes.len() + queues + size_of_val(&self.live[..])
     }
 
     fn named(&self) -> Named<'_> {
@@ -231,10 +243,9 @@ pub(crate) struct Destinations {
     publisher: Vec<u8>,
     names: HashTable<u32>,
     hasher: RandomState,
-    /// The number of routes that all sessions cache beyond their minimum.
-    shared: Arc<AtomicUsize>,
-    /// This session's part of `shared`.
-    counted: usize,
+    share: RouteShare,
+    /// The number of routes that have been counted, which come first, and their memory.
+    counted: (usize, usize),
     /// The state of the random generator that selects entries to evict.
     dice: u64,
     /// Counts the chances to evict, which come between batches.
@@ -242,14 +253,14 @@ pub(crate) struct Destinations {
 }
 
 impl Destinations {
-    pub(crate) fn new(shared: Arc<AtomicUsize>, publisher: Vec<u8>) -> Self {
+    pub(crate) fn new(budget: Arc<RouteBudget>, publisher: Vec<u8>) -> Self {
         Self {
             all: Vec::new(),
             publisher,
             names: HashTable::new(),
             hasher: RandomState::default(),
-            shared,
-            counted: 0,
+            share: RouteShare::new(budget),
+            counted: (0, 0),
             dice: 1,
             batch: 0,
         }
@@ -349,20 +360,43 @@ impl Destinations {
     /// Evicts routes if there are too many, which invalidates the IDs.
     pub(crate) fn forget_some(&mut self) -> bool {
         self.batch = self.batch.wrapping_add(1);
-        if self.all.len() <= ROUTES_MIN {
+        if self.all.len() == self.counted.0 && !self.batch.is_multiple_of(RECOUNT_BATCHES) {
             return false;
         }
-        let mut beyond = self.all.len() - ROUTES_MIN;
-        self.shared.fetch_add(beyond - self.counted, Ordering::Relaxed);
-        let total = self.shared.load(Ordering::Relaxed);
-        let too_many = total.saturating_sub(ROUTES_SHARED_MAX).min(beyond);
-        for _ in 0..too_many {
+        self.count_and_evict()
+    }
+
+    #[inline(never)]
+    fn count_and_evict(&mut self) -> bool {
+        // A route grows when its destination gains recipients, so one old route is counted again.
+        let old = (self.batch / RECOUNT_BATCHES) as usize % self.all.len().max(1);
+        for at in (self.counted.0..self.all.len()).chain((old < self.counted.0).then_some(old)) {
+            let route = &mut self.all[at];
+            let bytes = route.heap_bytes();
+            self.counted.1 =
+                self.counted.1 + bytes - std::mem::replace(&mut route.counted_bytes, bytes);
+        }
+        let (count, bytes) = (self.all.len(), self.bytes());
+        let allowed = bytes.saturating_sub(self.share.count(bytes));
+        while self.all.len() > 1 && self.bytes() > allowed {
             self.forget_one();
         }
-        beyond -= too_many;
-        self.shared.fetch_sub(too_many, Ordering::Relaxed);
-        self.counted = beyond;
-        too_many > 0
+        self.counted.0 = self.all.len();
+        if self.all.len() == count {
+            return false;
+        }
+        if self.all.capacity() > 2 * self.all.len() + 1 {
+            let Self { all, names, hasher, .. } = self;
+            all.shrink_to(all.len() + 1);
+            names.shrink_to_fit(|number| hasher.hash_one(all[*number as usize].named()));
+        }
+        self.share.count(self.bytes());
+        true
+    }
+
+    /// Returns the memory of the counted routes. The list has up to twice the capacity they need.
+    fn bytes(&self) -> usize {
+        self.counted.1 + self.all.len() * 2 * size_of::<CachedRoute>()
     }
 
     /// Evicts a random route and moves the last one into its place.
@@ -379,13 +413,7 @@ impl Destinations {
         if let Some(number) = names.find_mut(hasher.hash_one(all[last].named()), is_at(last)) {
             *number = u32::try_from(leaves).unwrap_or(u32::MAX);
         }
-        all.swap_remove(leaves);
-    }
-}
-
-impl Drop for Destinations {
-    fn drop(&mut self) {
-        self.shared.fetch_sub(self.counted, Ordering::Relaxed);
+        self.counted.1 -= all.swap_remove(leaves).counted_bytes;
     }
 }
 
@@ -393,13 +421,19 @@ impl Drop for Destinations {
 mod tests {
     use super::*;
 
+    fn budget(bytes: usize) -> Arc<RouteBudget> {
+        let budget = Arc::<RouteBudget>::default();
+        budget.set_limit(bytes);
+        budget
+    }
+
     fn number(known: &mut Destinations, nth: usize) -> DestinationId {
         known.number(Destination::Queue(&nth.to_string()))
     }
 
     #[test]
     fn names_are_told_apart_and_found_again() {
-        let mut known = Destinations::new(Arc::default(), Vec::new());
+        let mut known = Destinations::new(budget(1 << 20), Vec::new());
         let all = [
             Destination::Queue("a"),
             Destination::Topic("a"),
@@ -415,7 +449,7 @@ mod tests {
 
     #[test]
     fn a_destination_keeps_only_as_many_plans_as_one_batch_needs() {
-        let mut known = Destinations::new(Arc::default(), Vec::new());
+        let mut known = Destinations::new(budget(1 << 20), Vec::new());
         let to = known.number(Destination::Exchange("headers", b""));
         for first in 0..50 {
             let ids = [0, 1, 2, 0, 1, 2].map(|it| known.planned(to, 0, (0, &[first + it])));
@@ -430,32 +464,33 @@ mod tests {
     }
 
     #[test]
-    fn as_many_leave_as_came_and_the_others_stay_known() {
-        let shared = Arc::new(AtomicUsize::new(0));
-        let mut known = Destinations::new(Arc::clone(&shared), Vec::new());
-        let most = ROUTES_MIN + ROUTES_SHARED_MAX;
-        for nth in 0..most {
-            number(&mut known, nth);
+    fn caches_share_one_budget_and_the_routes_that_stay_are_found() {
+        let budget = budget(1 << 20);
+        let cache = || Destinations::new(Arc::clone(&budget), Vec::new());
+        let mut devices: Vec<_> = (0..500).map(|_| cache()).collect();
+        for nth in 0..50_000 {
+            number(&mut devices[nth % 500], nth);
+            devices[nth % 500].forget_some();
+            assert!(budget.held() <= 1 << 20, "{} bytes", budget.held());
         }
-        assert!(!known.forget_some());
-        for nth in most..most + 1000 {
-            number(&mut known, nth);
+        devices.truncate(1);
+        let known = &mut devices[0];
+        for nth in 0..10_000 {
+            number(known, nth);
         }
         assert!(known.forget_some());
-        assert_eq!((known.len(), shared.load(Ordering::Relaxed)), (most, ROUTES_SHARED_MAX));
-        assert_eq!(known.names.len(), most);
-        for place in 0..most {
+        assert!((500..2_000).contains(&known.len()), "{} routes", known.len());
+        for place in 0..known.len() {
             let Publish::Queue(name) = known[place].publish() else { panic!("a queue") };
             let name = name.to_owned();
             assert_eq!(known.number(Destination::Queue(&name)).0 as usize, place);
         }
-        let mut other = Destinations::new(Arc::clone(&shared), Vec::new());
-        for nth in 0..2 * ROUTES_MIN {
-            number(&mut other, nth);
+        let mut small = cache();
+        for nth in 0..100 {
+            number(&mut small, nth);
         }
-        assert!(other.forget_some());
-        assert_eq!(other.len(), ROUTES_MIN, "no shared entries remain");
-        drop((known, other));
-        assert_eq!(shared.load(Ordering::Relaxed), 0);
+        assert!(!small.forget_some(), "a large cache leaves room for a small one");
+        drop((devices, small));
+        assert_eq!(budget.held(), 0);
     }
 }

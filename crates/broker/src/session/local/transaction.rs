@@ -116,7 +116,14 @@ impl ShardSession {
                 Selector::One(handle) => Some((*handle, *verdict)),
                 _ => None,
             });
-            With::SettlesIn(id, handles.collect())
+            let handles: Vec<_> = handles.collect();
+            // A delivery that a restart has ended can be settled only while its entry is in memory.
+            let loaded = self.step_with_pages(|engine, effects| {
+                let cold = handles.iter().filter(|(it, _)| !engine.is_loaded(id, it.seq, effects));
+                Ok((cold.count() == 0).then_some(()))
+            });
+            loaded.await.map_err(|refusal| TransactionError { place: batch.len(), refusal })?;
+            With::SettlesIn(id, handles)
         } else {
             With::Settles(verdicts.to_vec())
         };

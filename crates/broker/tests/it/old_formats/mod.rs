@@ -11,6 +11,7 @@ mod memory;
 mod policies;
 mod pushes;
 mod users;
+mod waiting;
 
 use crate::client::{Client, Got, texts, until};
 use courant::inspect::Inspection;
@@ -34,7 +35,8 @@ const BULK: usize = 4_200;
 const LEFT: usize = 10;
 
 /// What is in some fixture, beside every kind: a kind with a field, or with a field of this value.
-const FACTS: [&str; 44] = [
+const FACTS: [&str; 45] = [
+    "snapshot-page-extended",
     "defined users-and-roles",
     "defined owns",
     "defined consumed",
@@ -306,6 +308,12 @@ async fn written() -> BTreeMap<String, Vec<u8>> {
     }
     broker.close().await.unwrap();
     drop((owner, broker));
+    let options = Options { chunk_bytes_max: 1 << 10, ..options() };
+    let broker = tokio::task::block_in_place(|| Broker::open_disk(disk.mount(), options)).unwrap();
+    waiting::write(&broker).await;
+    assert!(tokio::task::block_in_place(|| keep_up(&broker)));
+    broker.close().await.unwrap();
+    drop(broker);
     let broker = open(&disk);
     everything(&broker).await;
     returned(&broker).await;
@@ -361,6 +369,7 @@ async fn check(files: BTreeMap<String, Vec<u8>>) -> BTreeSet<String> {
         // remember since version 6: one fixture has each of these records.
         let is_rare = ["block-reserved", "queue-changed", "queue-renamed", "defined"]
             .contains(&kind)
+            || kind == "snapshot-page-extended"
             || memory::KINDS.contains(&kind);
         assert!(facts.contains(kind) || is_rare, "{kind} is not in {facts:?}");
     }
@@ -402,6 +411,9 @@ async fn check(files: BTreeMap<String, Vec<u8>>) -> BTreeSet<String> {
     }
     if facts.contains("defined home") {
         homes::check(&broker, [10, 20]);
+    }
+    if facts.contains("snapshot-page-extended") {
+        waiting::check(&broker).await;
     }
     if facts.contains("rewound") {
         memory::check(&broker, "early").await;

@@ -226,6 +226,8 @@ impl Rig {
         delivery: &Delivery,
     ) {
         let seq = delivery.seq;
+        let lacks_pages = self.shelf.has_absent(queue);
+        self.oracle.queues.get_mut(&queue).expect("it is there").lacks_pages = lacks_pages;
         let next = self.oracle.queues[&queue].next(self.now_ms);
         let message = self.oracle.take(queue, seq, auto);
         let message = message.unwrap_or_else(|| panic!("{seq} of {queue:?} before {next:?}"));

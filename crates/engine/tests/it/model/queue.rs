@@ -84,6 +84,8 @@ pub(crate) struct Queue {
     pub(crate) left: BTreeMap<Cause, u64>,
     /// Durable messages with lower numbers may have been handled before.
     pub(crate) suspect_below: u64,
+    /// Whether pages do not come, so that a delayed message may be found late.
+    pub(crate) lacks_pages: bool,
 }
 
 impl Queue {
@@ -130,6 +132,7 @@ impl Queue {
             has_deadlines: false,
             left: BTreeMap::new(),
             suspect_below: 0,
+            lacks_pages: false,
         }
     }
 
@@ -159,8 +162,9 @@ impl Queue {
 
     /// Returns the number of the message that a consumer gets next, in two cases. A message that
     /// waits for its retry may keep its ordering key, even if it was delivered before the last
-    /// restart. The first case assumes that it does not, and the second that it does.
-    fn candidates(&self, now_ms: u64) -> [Option<u64>; 2] {
+    /// restart. The first case assumes that it does not, and the second that it does. With
+    /// `only_delayed`, the other messages that had a delay are late.
+    fn candidates(&self, now_ms: u64, only_delayed: Option<u64>) -> [Option<u64>; 2] {
         // The tests spend most of their time here, so there is only one pass over the messages.
         let (mut holders, mut due) = (Vec::new(), Vec::new());
         for (&seq, message) in &self.messages {
@@ -172,7 +176,9 @@ impl Queue {
                     holders.push((has.key, seq, holds));
                 }
             }
-            if is_ready && has.not_before_ms <= now_ms && message.not_before_ms <= now_ms {
+            let due_ms = has.not_before_ms.max(message.not_before_ms);
+            let is_late = due_ms > 0 && only_delayed.is_some_and(|only| only != seq);
+            if is_ready && due_ms <= now_ms && !is_late {
                 due.push((seq, has));
             }
         }
@@ -188,13 +194,14 @@ impl Queue {
 
     /// The message that a consumer gets next, as far as that is certain.
     pub(crate) fn next(&self, now_ms: u64) -> Option<u64> {
-        let [one, other] = self.candidates(now_ms);
+        let [one, other] = self.candidates(now_ms, None);
         one.filter(|_| one == other)
     }
 
     /// Returns true if a consumer may get a message now.
     pub(crate) fn may_be_next(&self, now_ms: u64, seq: u64) -> bool {
-        self.candidates(now_ms).contains(&Some(seq))
+        self.candidates(now_ms, None).contains(&Some(seq))
+            || self.lacks_pages && self.candidates(now_ms, Some(seq)).contains(&Some(seq))
     }
 
     /// The first message that nobody holds and whose time is not over.

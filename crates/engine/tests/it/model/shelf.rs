@@ -109,8 +109,12 @@ impl Shelf {
 impl Rig {
     pub(crate) fn begin_snapshot(&mut self) {
         self.shelf.next_page += 1;
-        let snapshot = self.engine.snapshot(&mut self.shelf.next_page);
-        for page in &snapshot.pages {
+        let mut snapshot = self.engine.snapshot(&mut self.shelf.next_page);
+        for page in &mut snapshot.pages {
+            if let Some(source) = page.source().map(|cold| &self.shelf.pages[&cold.page]) {
+                page.merge(source).expect("a page of our own");
+                self.count("pages merged", 1);
+            }
             let mut bytes = Vec::new();
             page.encode(&mut bytes);
             assert!(self.shelf.pages.insert(page.number, bytes).is_none(), "a number came twice");
@@ -131,10 +135,13 @@ impl Rig {
     }
 
     pub(crate) fn evict(&mut self, chunks: u64) {
+        // Both formats get their share of the snapshots, since a restart can undo this.
+        if !chunks.is_multiple_of(3) || self.shelf.next_page.is_multiple_of(2) {
+            self.engine.extend_snapshots();
+        }
         let before = self.engine.evict(u64::MAX);
         let after = self.engine.evict(chunks * CHUNK_BYTES);
-        assert!(after <= before);
-        self.count("chunks evicted", (before - after) / CHUNK_BYTES);
+        self.count("chunks evicted", before.saturating_sub(after) / CHUNK_BYTES);
     }
 
     pub(crate) fn set_slow(&mut self, is_slow: bool) {

@@ -11,6 +11,7 @@ use crate::admin::router::merged::calls::{
 use crate::delivery::link::Request;
 use crate::delivery::partition::Boxed;
 use crate::error::Refused;
+use crate::memory::parts;
 use crate::session::Session;
 use crate::session::call::Call as _;
 use crate::session::local::ShardSession;
@@ -272,7 +273,8 @@ fn sum_overviews(parts: Vec<(u16, OverviewPart)>) -> (Overview, Vec<FoundQueue>)
     for (_, part) in parts {
         add_overview(&mut all, part.sums);
         for problem in part.problems {
-            let known = PROBLEMS.into_iter().find(|known| *known == problem);
+            let known =
+                PROBLEMS.into_iter().chain(parts::problems()).find(|known| *known == problem);
             let problem = known.unwrap_or(UNKNOWN_PROBLEM);
             if !all.problems.contains(&problem) {
                 all.problems.push(problem);
