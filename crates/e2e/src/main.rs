@@ -15,7 +15,7 @@ use courant_e2e::campaign;
 use courant_e2e::figures::Figures;
 use courant_e2e::scenario::cluster::{self, join, resize, sandbox, upgrade};
 use courant_e2e::scenario::{
-    abuse, backlog, backup, fulldisk, logins, outages, scale, udp, volume, webhook,
+    abuse, backlog, backup, fulldisk, logins, outages, scale, udp, volume, waiting, webhook,
 };
 use courant_e2e::sql;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -30,6 +30,8 @@ enum Campaign {
     Fulldisk(fulldisk::Plan),
     /// Memory, disk and recovery of a long backlog of durable messages
     Backlog(backlog::Plan),
+    /// Memory, restart and drain of a long backlog in each state, under a memory cap
+    Waiting(waiting::Plan),
     /// Backups under full load: what they do to confirms, and what is restored from them
     Backup(backup::Plan),
     /// Stalled readers, consumers that never ack, a flood, and a healthy pair, under a memory cap
@@ -138,6 +140,7 @@ impl Campaign {
             }
             Self::Fulldisk(plan) => fulldisk::run(plan, folder, &bar("cycles")),
             Self::Backlog(plan) => backlog::run(plan, data, &bar("messages")),
+            Self::Waiting(plan) => waiting::run(plan, &bar("messages")),
             Self::Backup(plan) => backup::run(plan, folder, &bar("steps")),
             Self::Abuse(plan) => abuse::run(plan, data, &bar("start")),
             Self::Outages(plan) => outages::run(plan, data, &bar("outages")),

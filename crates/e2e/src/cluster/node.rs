@@ -354,7 +354,7 @@ impl Node {
         self.get_local(path).is_ok_and(|answer| answer.status == 200)
     }
 
-    fn wait_for(&mut self, path: &str) -> Result<()> {
+    pub(crate) fn wait_for(&mut self, path: &str) -> Result<()> {
         let is_done = super::poll(WITHIN, || (!self.is_alive() || self.is_ok(path)).then_some(()));
         if !self.is_alive() {
             bail!("the node exited with {:?}\n{}", self.exit_status(), self.log_tail());

@@ -12,4 +12,5 @@ pub mod outages;
 pub mod scale;
 pub mod udp;
 pub mod volume;
+pub mod waiting;
 pub mod webhook;

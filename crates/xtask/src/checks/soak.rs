@@ -136,6 +136,16 @@ const TIMED: &[Step] = &[
         run: |_| campaign("backlog --messages 500000"),
     },
     Step {
+        name: "waiting",
+        about: "10 million messages in each state, under a memory cap",
+        run: |_| campaign("waiting"),
+    },
+    Step {
+        name: "waiting-cluster",
+        about: "10 million retries on three nodes, under a memory cap",
+        run: |_| campaign("waiting --states retried --nodes 3 --pace 60000"),
+    },
+    Step {
         name: "cluster-join",
         about: "a node joins a cluster with 10 million messages",
         run: |_| campaign("cluster-join"),
