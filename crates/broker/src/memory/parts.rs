@@ -5,7 +5,8 @@ use strum::{IntoStaticStr, VariantArray};
 
 /// The advice if no measured part is large, which leaves connections and queues.
 pub(crate) const LOW_OTHERWISE: &str = "memory is low, mainly because of the number of \
-    connections, queues and bindings: close or delete unused ones, or raise limits.memory_max_bytes";
+    connections, queues and bindings: close or delete unused ones, or raise \
+    limits.memory_max_bytes";
 pub(crate) const NEAR_RLIMIT: &str = "memory is low, because the process is near its resource \
     limit: raise `ulimit -d` and `ulimit -v`, or lower limits.memory_max_bytes";
 

@@ -1,7 +1,7 @@
 //! The memory budget that the route caches of all sessions share.
 //!
-//! Each session evicts only its own routes. One that has more than an equal share does so once three
-//! quarters of the budget are used, which leaves the rest to sessions with few routes.
+//! Each session evicts only its own routes. One that has more than an equal share does so once
+//! three quarters of the budget are used, which leaves the rest to sessions with few routes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -11,9 +11,13 @@ impl Shard {
     /// may be live.
     pub(crate) fn rebuild(&self, cold: &Cold, why: &str) -> Result<Vec<Found>, ReadError> {
         let found = found(&*self.store, self.number, cold)?;
-        let _ = self.update(|state| {
+        let is_rebuilt = self.update(|state| {
             take_in(&mut state.engine, cold.page, (&found, why), &mut state.effects);
+            state.engine.cold(cold.page).is_none()
         });
+        if !is_rebuilt.unwrap_or(true) {
+            return Err(ReadError::NotFound);
+        }
         self.is_mended.store(true, Ordering::Release);
         Ok(found)
     }

@@ -122,7 +122,8 @@ impl Engine {
 }
 
 impl Queue {
-    /// Returns true if it is known which messages come before a seq. Otherwise this requests a page.
+    /// Returns true if it is known which messages come before a seq. Otherwise this requests a
+    /// page.
     fn can_split_at(&self, seq: u64, wanted: &mut Vec<u64>) -> bool {
         let place = self.stored.chunks.around(seq).filter(|it| it.chunk.is_cold() && it.base < seq);
         place.inspect(|place| place.want(wanted)).is_none()

@@ -28,7 +28,8 @@ pub const DEAD_LETTERS_MAX: u64 = 100_000;
 const DEATH_HEADER_BYTES: u32 = 4096;
 
 impl Engine {
-    /// Notes the chunks with messages that were dead letters when the process ended, and that nobody moved.
+    /// Notes the chunks with messages that were dead letters when the process ended, and that
+    /// nobody moved.
     pub(crate) fn find_unmoved(&mut self) {
         let unmoved = &mut self.volatile.unmoved;
         unmoved.clear();

@@ -143,8 +143,8 @@ impl Engine {
         }
     }
 
-    /// Returns true if a queue's entry for a message is in memory, or if it has none. Otherwise this
-    /// requests the page.
+    /// Returns true if a queue's entry for a message is in memory, or if it has none. Otherwise
+    /// this requests the page.
     pub fn is_loaded(&self, queue: QueueId, seq: u64, effects: &mut Effects) -> bool {
         let Next::Cold(absent) = self.find_waiting(queue, seq) else { return true };
         self.want_page(queue, &absent, effects);

@@ -1,8 +1,8 @@
 //! Keeps the index of all queues within its budget.
 //!
 //! Chunks that were never loaded leave memory first, the one farthest from the head of its queue
-//! before the others. The loaded ones follow in the order of their loads. A chunk that was loaded or
-//! has a timer keeps its next entries, and all such entries share a part of the budget.
+//! before the others. The loaded ones follow in the order of their loads. A chunk that was loaded
+//! or has a timer keeps its next entries, and all such entries share a part of the budget.
 
 use crate::engine::Engine;
 use crate::name::QueueId;
@@ -69,8 +69,8 @@ impl Engine {
         self.volatile.leases.heap_bytes() as u64
     }
 
-    /// Shares the memory for ordering keys among the queues that use any. `key_bytes_max` is for the
-    /// keys in use, and a part of the index's budget is for their lines.
+    /// Shares the memory for ordering keys among the queues that use any. `key_bytes_max` is for
+    /// the keys in use, and a part of the index's budget is for their lines.
     pub fn limit_keys(&mut self, key_bytes_max: u64, entries_bytes_max: u64) {
         let ids: Vec<QueueId> = self.queues.lists.keyed.iter().copied().collect();
         let in_use = ids.iter().filter_map(|id| self.queues.get(*id)).map(|it| it.keys.len());

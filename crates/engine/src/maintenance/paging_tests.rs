@@ -226,7 +226,8 @@ proptest! {
             match step {
                 0..=1 => (0..salt % 200).for_each(|nth| {
                     let dice = mix(salt + nth);
-                    scene.publish(if dice % 5 == 0 { 0 } else { dice % keys }, dice % 3 * (dice % 999));
+                    let key = if dice % 5 == 0 { 0 } else { dice % keys };
+                    scene.publish(key, dice % 3 * (dice % 999));
                 }),
                 2..=6 => scene.settle(|seq| match mix(seq ^ salt) % 5 {
                     0 => Verdict::Ack,

@@ -72,6 +72,7 @@ impl Engine {
         if !is_known {
             self.durable.suspect_below = self.durable.suspect_below.max(seqs.end() + 1);
             queue.oldest = queue.oldest.min(Position::of(number, 0));
+            queue.keys.release_in(number, &queue.stored.chunks);
             queue.unblock_all();
         }
         queue.note_chunks();
@@ -82,8 +83,8 @@ impl Engine {
 impl Chunk {
     /// Returns a copy in which all entries are resident, and whether it is known which are alive.
     ///
-    /// A chunk that was restored from a root has no indexes for the messages that were gone by then.
-    /// It gets new indexes for all that were found, which is not possible while one is held.
+    /// A chunk that was restored from a root has no indexes for the messages that were gone by
+    /// then. It gets new indexes for all that were found, which is not possible while one is held.
     fn rebuilt(&self, found: &[Found]) -> Option<(Self, bool)> {
         let mut copy = self.clone();
         if let Some(is_known) = copy.rebuild(found) {

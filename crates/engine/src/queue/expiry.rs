@@ -1,8 +1,8 @@
 //! Message expiry. A message that is not held leaves its queue at its deadline, whatever its
 //! position.
 //!
-//! A step scans the first chunk whose [timer](super::timers) is due. It removes the expired messages
-//! with [`Cause::Expired`], and schedules the chunk for its next deadline.
+//! A step scans the first chunk whose [timer](super::timers) is due. It removes the expired
+//! messages with [`Cause::Expired`], and schedules the chunk for its next deadline.
 //!
 //! An unacked message does not expire. If it is requeued after its deadline, its chunk is due
 //! immediately. Dispatch also checks deadlines, so an expired message is not delivered even if the

@@ -4,7 +4,7 @@
 //! limit, it delivers only the messages that hold a key or have a priority, until a key is free.
 
 use super::chunk::states::State;
-use super::chunks::{Chunks, Next, Position};
+use super::chunks::{Chunks, Next, Position, split};
 use super::lines::{Front, Lines, shrink};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -158,6 +158,12 @@ impl Keys {
             }
         }
         None
+    }
+
+    /// Frees the keys of waiting messages in a chunk whose positions have changed.
+    pub(crate) fn release_in(&mut self, number: u64, chunks: &Chunks) {
+        let is_kept = |at: Position| split(at).0 != number || chunks.state(at) == State::Held;
+        self.holders.retain(|_, holder| is_kept(holder.position));
     }
 
     /// Frees unused capacity, and returns about the memory that remains.

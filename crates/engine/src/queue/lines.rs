@@ -1,8 +1,8 @@
 //! The messages that wait for their ordering keys, in one line per key.
 //!
-//! Only the front of each line is listed in memory. Its *rest* is a range of positions, in which the
-//! blocked messages with that key are the line's. When a line has used up its list, a search goes
-//! through the chunks and refills the lists of all lines whose rest it covers.
+//! Only the front of each line is listed in memory. Its *rest* is a range of positions, in which
+//! the blocked messages with that key are the line's. When a line has used up its list, a search
+//! goes through the chunks and refills the lists of all lines whose rest it covers.
 
 use super::chunk::states::StateSet;
 use super::chunks::{Absent, Chunks, Next, Position, split};

@@ -105,9 +105,9 @@ impl Queue {
     }
 
     /// Returns true if a message that was published with a delay has to wait for the timers,
-    /// because an older one with its key may be due in the page that they wait for.
+    /// because an older one with its key may be due in a chunk that they have not scanned.
     fn awaits_round(&self, entry: &Entry, past: &Past) -> bool {
-        self.delays.awaited().is_some()
+        self.delays.is_in_round()
             && past.not_before_ms == 0
             && self.stored.chunks.state(entry.position) == State::Delayed
     }
@@ -208,7 +208,7 @@ impl Queue {
         }
         let has = self.conditions_of(position);
         self.stored.chunks.hold(position);
-        let is_in_order = self.ready.pass(Rank::new(has.priority, position));
+        let was_at_cursor = self.ready.pass(Rank::new(has.priority, position));
         if self.has_turns() {
             self.take_turn(has.key, now_ms);
             if has.key != 0 {
@@ -218,7 +218,7 @@ impl Queue {
             self.hold_key(has.key, position);
         }
         let (chunk, _) = split(position);
-        if is_in_order && chunk != self.chunk {
+        if was_at_cursor && chunk != self.chunk {
             self.enter_chunk(chunk, wanted);
         }
     }

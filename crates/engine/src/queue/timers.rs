@@ -6,9 +6,10 @@
 //!   a chunk                a time for each entry, which is read by the scan
 //! ```
 //!
-//! A *round* scans all chunks that are due at its start, in the order of the queue and for that time.
-//! If a scan needs entries that are not in memory, the round waits for that page. A message therefore
-//! never follows a newer one that is due no earlier, and a queue loads one such page at a time.
+//! A *round* scans all chunks that are due at its start, in the order of the queue and for that
+//! time. If a scan needs entries that are not in memory, the round waits for that page. A message
+//! therefore never follows a newer one that is due no earlier, and a queue loads one such page at a
+//! time.
 
 use super::chunk::{Chunk, Timer};
 use super::chunks::{Chunks, Place};
@@ -77,7 +78,8 @@ impl Timers {
         }
     }
 
-    /// Schedules a scan of a chunk no later than a time. Returns true if that is earlier than before.
+    /// Schedules a scan of a chunk no later than a time. Returns true if that is earlier than
+    /// before.
     pub(crate) fn advance(&mut self, chunks: &mut Chunks, number: u64, at_ms: u64) -> bool {
         let is_later = |place: &&mut Place| at_ms < self.event.timer(&place.chunk).at_ms;
         let Some(place) = chunks.place_mut(number).filter(is_later) else { return false };
@@ -96,7 +98,8 @@ impl Timers {
     }
 
     /// Returns the next chunk to scan, and the time to scan it for. If the scan needs entries that
-    /// are not in memory, this requests the page instead. It needs none until `grace_ms` after its time.
+    /// are not in memory, this requests the page instead. It needs none until `grace_ms` after its
+    /// time.
     pub(crate) fn due<'a>(
         &mut self,
         chunks: &'a mut Chunks,
@@ -130,6 +133,11 @@ impl Timers {
         self.round = self.chunks.range(..=(now_ms, u64::MAX)).copied().collect();
         self.round.sort_unstable_by_key(|(_, number)| Reverse(*number));
         self.round_ms = now_ms;
+    }
+
+    /// Returns true if a round has not scanned all of its chunks yet.
+    pub(crate) fn is_in_round(&self) -> bool {
+        self.chunks.first().is_some_and(|(at_ms, _)| *at_ms <= self.round_ms)
     }
 
     /// Returns the chunk whose page the round waits for.

@@ -4,6 +4,7 @@ use super::chunk::Chunk;
 use super::chunk::residency::PagingMode;
 use super::chunks::{ChunkCell, Place};
 use super::{Leaving, Queue};
+use std::sync::Arc;
 
 /// About the memory of one message's past in a map.
 const UNRECORDED_BYTES: usize = 100;
@@ -47,8 +48,14 @@ impl Queue {
             + self.dead.listed.capacity() * size_of::<Leaving>()
             + self.unrecorded.len() * UNRECORDED_BYTES;
         for (slot, place) in places.iter().enumerate() {
-            let ChunkCell::Own(chunk) = &place.chunk else { continue };
-            summaries += size_of::<Chunk>() + chunk.states.heap_bytes();
+            let chunk = &*place.chunk;
+            let summary = size_of::<Chunk>() + chunk.states.heap_bytes();
+            if let ChunkCell::Shared(shared) = &place.chunk {
+                // One reference is in the table of shared chunks.
+                summaries += summary / (Arc::strong_count(shared) - 1).max(1);
+                continue;
+            }
+            summaries += summary;
             if !self.id.is_durable() {
                 summaries += chunk.resident_bytes();
                 continue;

@@ -18,7 +18,7 @@
 //!   + 64:  then, if paged, retained entries u32 │ their bytes u64, and in any case a bit per entry
 //!   + 128: then the queue that the messages were published to, u32
 //!   + 32:  then rows of the page u32 │ its history u8 │ items in that u32 │ returned messages u32
-//!          │ most failed attempts u16 │ delayed messages u32, and if there are any: their bytes u64
+//!          │ most failed attempts u16 │ delayed messages u32, and if there are any: bytes u64
 //!          │ first due time u64 │ a bit per entry, unless all that are not retained are delayed
 //! ```
 

@@ -19,7 +19,8 @@ use crate::snapshot::{OUTDATED, more};
 use crate::state::durable::DurableState;
 use crate::state::task::Task;
 
-/// Decodes a root into the durable state and queues, and adds its pages with their sizes to `pages`.
+/// Decodes a root into the durable state and queues, and adds its pages with their sizes to
+/// `pages`.
 pub(crate) fn decode(
     root: &[u8],
     pages: &mut Vec<(u64, u32)>,

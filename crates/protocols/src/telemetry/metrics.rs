@@ -179,9 +179,8 @@ fn label(name: &'static str, value: &str) -> Labels {
 }
 
 fn of_broker(broker: &Broker, is_visible: &dyn Fn(&str) -> bool, queues_max: usize) -> Vec<Metric> {
-    let version = label("version", env!("CARGO_PKG_VERSION"));
+    let (version, stats) = (label("version", env!("CARGO_PKG_VERSION")), broker.stats());
     let mut all = vec![Metric::new("build_info", BUILD_INFO, [(version, 1)])];
-    let stats = broker.stats();
     all.extend(stats.explained().map(counter));
     let is_on = |alarm| u64::from(broker.alarms().any(|on| on == alarm));
     let alarms = Alarm::ALL.map(|alarm| (label("of", alarm.as_str()), is_on(alarm)));

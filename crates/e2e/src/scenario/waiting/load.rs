@@ -40,8 +40,8 @@ pub(super) struct Load<'a> {
 
 impl<'a> Load<'a> {
     pub(super) fn new(plan: &'a Plan, state: &'a State, progress: &'a ProgressBar) -> Self {
-        let passes = if state.worker == Worker::None { 2 } else { 1 };
-        let due_ms = now_ms() + MARGIN_MS + plan.messages * 1000 / plan.pace / passes;
+        let speedup = if state.worker == Worker::None { 2 } else { 1 };
+        let due_ms = now_ms() + MARGIN_MS + plan.messages * 1000 / plan.pace / speedup;
         Self { plan, state, progress, due_ms, holder: None }
     }
 

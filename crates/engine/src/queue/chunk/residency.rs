@@ -11,6 +11,7 @@ use crate::conditions::NEVER;
 use crate::limits::CHUNK_ENTRIES;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 /// Eviction closes a growing chunk of this length, so that its page is not rewritten any more.
@@ -213,17 +214,17 @@ impl Chunk {
         }
         let (mut rows, mut of_key) = (Vec::new(), HashMap::<u64, usize, FixedState>::default());
         self.each_resident(&StateSet::READY_OR_BLOCKED, |index, row| {
-            let mut ahead = 0;
+            let (has, mut ahead) = (self.columns().conditions(row), 0);
             if self.states.get(index) == State::Blocked {
-                let seen = of_key.entry(self.columns().conditions(row).key).or_default();
+                let seen = of_key.entry(has.key).or_default();
                 ahead = std::mem::replace(seen, *seen + 1);
             }
-            rows.push((ahead, row));
+            rows.push((Reverse(has.priority), ahead, row));
         });
         if rows.len() > count {
             rows.select_nth_unstable(count);
         }
-        let mut rows: Vec<_> = rows.into_iter().take(count).map(|(_, row)| row).collect();
+        let mut rows: Vec<_> = rows.into_iter().take(count).map(|(.., row)| row).collect();
         rows.sort_unstable();
         rows
     }

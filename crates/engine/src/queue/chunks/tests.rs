@@ -68,7 +68,8 @@ proptest! {
             });
             let number = split(entry.position).0;
             let place = runs.places.back().filter(|last| last.number == number);
-            let is_known = place.is_some_and(|place| place.chunk.columns().rows.len() == place.chunk.len as usize);
+            let is_known =
+                place.is_some_and(|it| it.chunk.columns().rows.len() == it.chunk.len as usize);
             let is_end = matches!(runs.next(from), Next::None);
             prop_assert_eq!(is_last, is_known && is_end && left > 0);
             if seen.last().is_none_or(|last| *last < entry) {
@@ -135,7 +136,9 @@ proptest! {
             prop_assert!(outline.earliest <= has.deadline_ms);
         }
         for priority in [0, 5, 7] {
-            let next = |chunk: &Chunk, index| chunk.next_with(priority, &StateSet::FREE, index..CHUNK_ENTRIES);
+            let next = |chunk: &Chunk, index| {
+                chunk.next_with(priority, &StateSet::FREE, index..CHUNK_ENTRIES)
+            };
             let mut found = Vec::new();
             let mut from = Position::default();
             while let Next::Entry(entry) = chunks.search(from, next) {
