@@ -565,7 +565,7 @@ impl Engine {
 
     /// Every queue of the shard with its counts, durable ones first.
     pub fn queues(&self) -> Vec<(Name, QueueId, QueueCounts)> {
-        let all = self.queues.all.values();
+        let all = self.queues.iter();
         let mut all: Vec<_> = all.map(|q| (q.name.clone(), q.id, q.counts())).collect();
         all.sort_unstable_by_key(|(_, id, _)| *id);
         all
@@ -584,7 +584,7 @@ impl Engine {
     /// Like [`Self::queues`], for one namespace and in any order.
     pub fn queues_in(&self, namespace: &str) -> Vec<(Name, QueueId, QueueCounts)> {
         let id = self.durable.namespace_names.get(namespace);
-        let all = self.queues.all.values().filter(|queue| Some(&queue.namespace) == id);
+        let all = self.queues.iter().filter(|queue| Some(&queue.namespace) == id);
         all.map(|queue| (queue.name.clone(), queue.id, queue.counts())).collect()
     }
 
@@ -594,7 +594,7 @@ impl Engine {
             let space = self.durable.namespaces.get(&queue.namespace)?;
             Some((space.name.clone(), queue.name.clone(), queue.counts()))
         };
-        self.queues.all.values().filter_map(counted).collect()
+        self.queues.iter().filter_map(counted).collect()
     }
 }
 

@@ -20,14 +20,8 @@ mod shell;
 mod sql;
 mod visible;
 
-/// Huge pages add about 50 MiB to a busy broker, so one with less memory than this avoids them.
-const HUGE_PAGES_FROM_BYTES: u64 = 2 << 30;
-
 /// Runs the command that the arguments of this process name, and returns its exit code.
 pub fn run() -> ExitCode {
-    if courant::memory::available_bytes() < HUGE_PAGES_FROM_BYTES {
-        platform::disable_huge_pages();
-    }
     courant_protocols::tls::install_provider();
     match cli::cmd::run(cli::cmd::Cli::read()) {
         Ok(()) => ExitCode::SUCCESS,

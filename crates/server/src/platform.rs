@@ -46,12 +46,6 @@ pub(crate) fn is_closed(pipe: impl AsFd) -> rustix::io::Result<bool> {
     Ok(polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP))
 }
 
-/// Turns off transparent huge pages, which only Linux has.
-pub(crate) fn disable_huge_pages() {
-    #[cfg(target_os = "linux")]
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -135,7 +135,7 @@ impl Pipeline {
             in_flight_bytes: AtomicUsize::new(0),
             committed_bytes: AtomicU64::new(0),
             tail: RwLock::new(Tail::new(options.cache_bytes_max)),
-            spares: Mutex::default(),
+            spares: Mutex::new(Spares::new(options.in_flight_bytes_max)),
         };
         Pipeline { shared: Arc::new(shared), thread: Mutex::new(None) }
     }

@@ -6,7 +6,7 @@ use crate::batch::{Batch, OpenBatch};
 /// The most buffers that are kept, and their total capacity.
 const SPARES_MAX: usize = 12;
 const BYTES_MAX: usize = 32 << 20;
-/// A larger buffer is only given to a batch that needs it, and only kept while the log is busy.
+/// A larger buffer is only given to a batch that needs it.
 const SMALL_BYTES_MAX: usize = 1 << 20;
 /// A batch up to this size grows by itself, and ends in a buffer of its own size.
 const COMPACT_BYTES_MAX: usize = 64 << 10;
@@ -17,8 +17,9 @@ const SLACK_MAX: usize = 4;
 const EXPECTED_BYTES_MAX: usize = 4 << 20;
 
 /// The spare buffers.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Spares {
+    bytes_max: usize,
     /// Empty batches, in ascending order of capacity.
     batches: Vec<OpenBatch>,
     /// The sizes of the last two batches, which predict the size of the next one.
@@ -26,6 +27,12 @@ pub(crate) struct Spares {
 }
 
 impl Spares {
+    /// Keeps no more than a log needs that has at most this many bytes in flight.
+    pub(crate) fn new(in_flight_bytes_max: usize) -> Self {
+        let bytes_max = in_flight_bytes_max.saturating_mul(2).min(BYTES_MAX);
+        Self { bytes_max, batches: Vec::new(), recent_bytes: [0; 2] }
+    }
+
     /// Returns an empty batch.
     pub(crate) fn take(&mut self) -> OpenBatch {
         // A batch that is likely to move to a large buffer should do so while it is still short.
@@ -82,15 +89,15 @@ impl Spares {
         small
     }
 
-    /// Frees the large buffers.
+    /// Frees all but the smallest buffers, once the log is idle.
     pub(crate) fn shrink(&mut self) {
-        self.batches.retain(|spare| spare.buffer_bytes() <= SMALL_BYTES_MAX);
+        self.batches.retain(|spare| spare.buffer_bytes() <= COMPACT_BYTES_MAX);
     }
 
     /// Adds a buffer. If there are too many, the smallest goes, because it is cheapest to replace.
     fn keep(&mut self, mut batch: OpenBatch) {
         let kept: usize = self.batches.iter().map(OpenBatch::capacity_bytes).sum();
-        if kept + batch.capacity_bytes() > BYTES_MAX {
+        if kept + batch.capacity_bytes() > self.bytes_max {
             return;
         }
         batch.clear();
@@ -120,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_growing_batch_keeps_its_frames_and_reuses_a_large_buffer() {
-        let (mut spares, mut buffers) = (Spares::default(), Vec::new());
+        let (mut spares, mut buffers) = (Spares::new(BYTES_MAX), Vec::new());
         for _ in 0..2 {
             let mut open = spares.take();
             let at = open.push(META, &[b"head"], &[b"body"]);
@@ -143,7 +150,7 @@ mod tests {
             spares.grow(&mut open, 100 << 10);
             open.buffer_bytes()
         };
-        let (mut spares, mut large) = (Spares::default(), OpenBatch::new());
+        let (mut spares, mut large) = (Spares::new(BYTES_MAX), OpenBatch::new());
         large.push(META, &[], &[&vec![0; 3 << 20]]);
         spares.compact(large);
         assert_eq!(grown(&mut spares), 4 << 20);
@@ -155,7 +162,7 @@ mod tests {
 
     #[test]
     fn large_buffers_are_limited_and_freed_when_the_log_is_idle() {
-        let mut spares = Spares::default();
+        let mut spares = Spares::new(BYTES_MAX);
         for bytes in [1000, 15 << 20, 15 << 20, 15 << 20] {
             let mut batch = OpenBatch::new();
             batch.bytes_mut().reserve_exact(bytes);

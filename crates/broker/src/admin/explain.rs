@@ -238,6 +238,8 @@ impl ShardSession {
              only after that consumer disconnects."
         } else if consumers.iter().all(|consumer| consumer.is_stalled) {
             "The consumers are not reading from their connections."
+        } else if let Some(sentence) = self.explain_key_limit(name) {
+            return Some(Finding::new(sentence, states));
         } else {
             let waiting = self.look(name).await;
             let has_ready = waiting.iter().any(|message| message.state == MessageState::Ready);
@@ -245,6 +247,18 @@ impl ShardSession {
             return (!has_ready && !waiting.is_empty()).then(|| Finding::new(sentence, states));
         };
         Some(Finding::new(sentence, format!("courant ls consumers {place}")))
+    }
+
+    /// Returns a sentence if the queue has no memory for another ordering key.
+    fn explain_key_limit(&self, name: &str) -> Option<String> {
+        let engine = &self.shard.lock().engine;
+        let keys =
+            engine.keys_at_limit(engine.queue_of(self.id, Operation::Inspect, name).ok()?)?;
+        Some(format!(
+            "Deliveries wait because {keys} ordering keys have a message that is unacked or waits \
+             for a retry, and there is no memory for more keys. Fix the failing consumers, or \
+             raise limits.memory_max_bytes."
+        ))
     }
 
     /// Describes the messages that a queue has dead-lettered, and those that it has discarded.

@@ -295,7 +295,8 @@ impl Upkeep {
             }
             writing.next_pages().try_for_each(|page| self.merge(page))?;
             let mut append = |open: &mut _| writing.append(open);
-            match store.append(Urgency::Soon, Purpose::Upkeep, &mut append) {
+            // A wait for the next periodic sync would let nacks outpace the snapshots.
+            match store.append(Urgency::Now, Purpose::Upkeep, &mut append) {
                 Ok(ticket) => self.await_committed(ticket)?,
                 Err(AppendError::Full { .. }) => self.look_again()?,
                 Err(error) => {

@@ -3,10 +3,9 @@
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 
-/// The advice if no measured part is large, which leaves connections and queues.
-pub(crate) const LOW_OTHERWISE: &str = "memory is low, mainly because of the number of \
-    connections, queues and bindings: close or delete unused ones, or raise \
-    limits.memory_max_bytes";
+/// The advice if no measured part is large. The rest is the program, connections and definitions.
+pub(crate) const LOW_OTHERWISE: &str = "memory is low, although messages and caches take little \
+    of it: raise limits.memory_max_bytes, or remove unused connections, queues and bindings";
 pub(crate) const NEAR_RLIMIT: &str = "memory is low, because the process is near its resource \
     limit: raise `ulimit -d` and `ulimit -v`, or lower limits.memory_max_bytes";
 

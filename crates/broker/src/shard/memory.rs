@@ -11,9 +11,8 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Publishers wait while the entries that no snapshot has saved take this multiple of the budget.
-const UNSAVED_BUDGETS: u64 = 2;
-/// They never wait for less than this, which a fast publisher adds between two snapshots.
+/// Publishers wait while the entries that no snapshot has saved exceed the budget and this size,
+/// which a fast publisher adds between two snapshots.
 const UNSAVED_BYTES_MIN: u64 = 8 << 20;
 /// During a memory alarm, the index gets this part of its budget.
 const ALARM_SHARES: u64 = 4;
@@ -50,7 +49,7 @@ impl Shard {
     pub(crate) fn check_index(&self, state: &mut State) {
         let usage = state.engine.index_usage();
         let budget = self.memory.index_bytes_max.load(Ordering::Relaxed);
-        let is_full = usage.unsaved > UNSAVED_BYTES_MIN.max(budget * UNSAVED_BUDGETS);
+        let is_full = usage.unsaved > UNSAVED_BYTES_MIN.max(budget);
         if self.memory.is_index_full.swap(is_full, Ordering::Relaxed) && !is_full {
             self.room.notify_waiters();
         }

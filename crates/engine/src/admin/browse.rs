@@ -119,7 +119,7 @@ impl Engine {
             Next::Cold(absent) => absent.seq_min <= *seqs.end(),
             Next::None => false,
         };
-        let all = self.queues.all.values().filter(has_any);
+        let all = self.queues.iter().filter(has_any);
         all.filter_map(|it| self.readable_queue(session, it.id).cloned()).collect()
     }
 

@@ -290,7 +290,7 @@ impl Engine {
                 .unreported
                 .take_if(|_| self.durable.exchanges[&id].named_alternate != old);
         }
-        let queues = self.queues.all.values().filter(|queue| {
+        let queues = self.queues.iter().filter(|queue| {
             is_affected(queue.namespace, &queue.name)
                 && self.durable.applied(queue, queue.own_settings()).settings != queue.policies
         });

@@ -37,11 +37,7 @@ fn check(engine: &Engine, seed: u64) {
     let sessions = || volatile.sessions.iter().map(|(_, session)| session);
     assert_eq!(usage.sessions.0, counted(sessions().map(|it| it.namespace)), "{seed}");
     assert_eq!(usage.users.0, counted(sessions().map(|it| it.principal.name.clone())));
-    assert_eq!(
-        usage.queues.0,
-        counted(engine.queues.all.values().map(|it| it.namespace)),
-        "{seed}"
-    );
+    assert_eq!(usage.queues.0, counted(engine.queues.iter().map(|it| it.namespace)), "{seed}");
     for space in (0..SPACES.len()).filter_map(|n| u32::try_from(n).ok()).map(NamespaceId) {
         for (bindings, is_floor) in [(&engine.durable.bindings, false), (&volatile.bindings, true)]
         {

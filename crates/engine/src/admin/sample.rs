@@ -185,7 +185,7 @@ impl Engine {
     /// checks no permission.
     pub fn dead_letter_destinations(&self, session: SessionId) -> Vec<Publish<'_>> {
         let namespace = self.volatile.sessions.get(session.0).map(|who| who.namespace);
-        let queues = self.queues.all.values().filter(|queue| Some(queue.namespace) == namespace);
+        let queues = self.queues.iter().filter(|queue| Some(queue.namespace) == namespace);
         queues.filter_map(Queue::failure_destination).collect()
     }
 

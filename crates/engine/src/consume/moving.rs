@@ -33,7 +33,7 @@ impl Engine {
     pub(crate) fn find_unmoved(&mut self) {
         let unmoved = &mut self.volatile.unmoved;
         unmoved.clear();
-        for queue in self.queues.all.values() {
+        for queue in self.queues.iter() {
             let places = queue.stored.chunks.places.iter();
             let failed = places.filter(|it| queue.cause_of_death(it.chunk.failed_max).is_some());
             unmoved.extend(failed.map(|place| (queue.id, place.number)));

@@ -115,7 +115,7 @@ impl Engine {
                 || queue.policies.exclusive && queue.owner.is_none()
                 || consumed.iter().any(|it| it.contains(&queue.id)) && self.may_auto_delete(queue)
         };
-        let all = self.queues.all.values().filter(|queue| is_logged_transient(queue));
+        let all = self.queues.iter().filter(|queue| is_logged_transient(queue));
         let ended: BTreeSet<_> = all.filter(is_abandoned).map(|queue| queue.id).collect();
         for id in &ended {
             self.mark_deleted(*id);

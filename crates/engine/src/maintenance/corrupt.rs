@@ -31,7 +31,7 @@ impl Engine {
     /// Names of the durable queues that have a message, as far as their chunks are in memory.
     pub fn queues_of(&self, seq: u64) -> Vec<Name> {
         let has = |queue: &&Queue| queue.id.is_durable() && queue.stored.chunks.get(seq).is_some();
-        self.queues.all.values().filter(has).map(|queue| queue.name.clone()).collect()
+        self.queues.iter().filter(has).map(|queue| queue.name.clone()).collect()
     }
 
     /// Parks what is known to be corrupt and stands in a chunk that was just read.

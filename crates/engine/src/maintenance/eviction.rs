@@ -1,8 +1,9 @@
 //! Keeps the index of all queues within its budget.
 //!
-//! Chunks that were never loaded leave memory first, the one farthest from the head of its queue
-//! before the others. The loaded ones follow in the order of their loads. A chunk that was loaded
-//! or has a timer keeps its next entries, and all such entries share a part of the budget.
+//! Chunks that were never loaded leave memory from half of the budget on, which leaves the rest to
+//! new entries. The one farthest from the head of its queue goes first. Above the budget, the
+//! loaded ones follow in the order of their loads. A chunk that was loaded or has a timer keeps its
+//! next entries, and all such entries share a part of the budget.
 
 use crate::engine::Engine;
 use crate::name::QueueId;
@@ -33,8 +34,9 @@ const KEYS_MIN: u64 = 16;
 
 impl Engine {
     /// Removes entries from memory until those of durable queues take no more than a budget, or no
-    /// more can leave. Returns what they take then.
+    /// more can leave. Returns what they take then. It also frees unused slots for deliveries.
     pub fn evict(&mut self, entries_bytes_max: u64) -> u64 {
+        self.volatile.leases.shrink();
         if self.has_extended_snapshots() && self.index_usage().inline > entries_bytes_max / 2 {
             self.raise_paging_mode(PagingMode::Full);
         }
@@ -93,16 +95,24 @@ impl Engine {
         }
     }
 
+    /// Returns the number of a queue's keys in use, if it has no memory for another one.
+    pub fn keys_at_limit(&self, id: QueueId) -> Option<u64> {
+        let keys = &self.queues.get(id)?.keys;
+        keys.is_full().then(|| keys.len() as u64)
+    }
+
     fn evict_to(&mut self, target: u64, budget: u64) -> u64 {
         let mut bytes = self.index_usage().entries;
-        if bytes <= target {
+        let unloaded_target = target.min(budget / 2);
+        if bytes <= unloaded_target {
             return bytes;
         }
         let (victims, keepers) = self.queues.victims();
         let kept_bytes = usize::try_from(budget / KEPT_SHARES / keepers.max(1)).unwrap_or(0);
         let mode = self.snapshots.mode;
         let Queues { all, lists, shared, .. } = &mut self.queues;
-        for (.., id, number) in victims {
+        for (loaded, _, id, number) in victims {
+            let target = if loaded == 0 { unloaded_target } else { target };
             let Some(queue) = all.get_mut(&id).filter(|_| bytes > target) else { break };
             bytes = bytes.saturating_sub(queue.trim(number, kept_bytes, mode));
             if let Some(place) = queue.stored.chunks.place_mut(number) {

@@ -80,7 +80,7 @@ impl Engine {
     }
 
     pub(super) fn user_of(&self, page: u64) -> Option<(QueueId, &Place)> {
-        self.queues.all.values().find_map(|queue| {
+        self.queues.iter().find_map(|queue| {
             let place = queue.stored.chunks.places.iter().find(|it| it.needs_page(page))?;
             Some((queue.id, place))
         })

@@ -57,7 +57,7 @@ impl Engine {
     /// Returns the hashes of the prefixes that this shard uses, and that would move to a new shard.
     pub fn moving_prefixes(&self) -> Vec<u64> {
         let Some(layout) = self.layout() else { return Vec::new() };
-        let queues = self.queues.all.values().map(|it| (it.namespace, &it.name));
+        let queues = self.queues.iter().map(|it| (it.namespace, &it.name));
         let exchanges = self.durable.exchanges.values().map(|it| (it.namespace, &it.name));
         let others = self.durable.schedules.keys().chain(self.durable.pushes.keys());
         let all = queues.chain(exchanges).chain(others.map(|(namespace, name)| (*namespace, name)));

@@ -8,8 +8,11 @@ use crate::id::SubscriptionId;
 use crate::limits::LEASES_MAX;
 use crate::name::QueueId;
 use crate::queue::Taken;
+use std::cmp::Reverse;
 
 const NIL: u32 = u32::MAX;
+/// The table keeps at least this many slots when it shrinks.
+const KEPT_SLOTS: usize = 4_096;
 
 /// One open delivery.
 #[derive(Debug, Clone, Copy)]
@@ -47,6 +50,8 @@ pub(crate) struct Leases {
     slots: Vec<Open>,
     /// Slots to use again, with their next generation: who opens one need not read it.
     free: Vec<(u32, u32)>,
+    /// The highest generation of a slot that was removed, so that its leases never match again.
+    removed_generation: u32,
 }
 
 impl Leases {
@@ -72,6 +77,23 @@ impl Leases {
         self.slots.len() * size_of::<Open>() + self.free.len() * 8
     }
 
+    /// Frees the unused slots at the end of a mostly empty table. New deliveries then take the
+    /// lowest slots, so a later call can free more.
+    pub(crate) fn shrink(&mut self) {
+        if self.slots.len() <= 4 * self.open_count().max(KEPT_SLOTS) {
+            return;
+        }
+        let used = self.slots.iter().rposition(|open| open.is_live).map_or(0, |last| last + 1);
+        let len = used.max(KEPT_SLOTS);
+        let generations = self.slots.drain(len..).map(|open| open.lease.generation());
+        self.removed_generation = generations.fold(self.removed_generation, u32::max);
+        self.free.retain(|(slot, _)| (*slot as usize) < len);
+        // A stable sort takes linear time if the last call has left the list in order.
+        self.free.sort_by_key(|(slot, _)| Reverse(*slot));
+        self.slots.shrink_to_fit();
+        self.free.shrink_to_fit();
+    }
+
     /// How many more may be opened.
     pub(crate) fn room(&self) -> usize {
         (LEASES_MAX as usize + self.free.len()).saturating_sub(self.slots.len())
@@ -85,7 +107,8 @@ impl Leases {
         taken: Taken,
         (queue, subscription, deadline_ms): (QueueId, SubscriptionId, u64),
     ) -> Lease {
-        let added = || (u32::try_from(self.slots.len()).unwrap_or(NIL), 1);
+        let first_generation = self.removed_generation + 1;
+        let added = || (u32::try_from(self.slots.len()).unwrap_or(NIL), first_generation);
         let (slot, generation) = self.free.pop().unwrap_or_else(added);
         let lease = Lease::new(self.term, generation, slot);
         let open = Open {
@@ -200,5 +223,34 @@ impl Leases {
     /// The open deliveries of a list, oldest first.
     pub(crate) fn iter(&self, list: OpenList) -> impl Iterator<Item = &Open> {
         std::iter::successors(self.first(list), |open| self.slots.get(open.next as usize))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::collections::slab::Key;
+    use crate::delivery::Attempts;
+    use crate::queue::chunks::Position;
+
+    fn open_many(leases: &mut Leases, list: &mut OpenList, count: usize) -> Vec<Lease> {
+        let taken = Taken { seq: 1, position: Position(0), size: 1, attempts: Attempts::default() };
+        let subscription = SubscriptionId(Key { index: 0, generation: 0 });
+        (0..count).map(|_| leases.open(list, taken, (QueueId(0), subscription, 0))).collect()
+    }
+
+    #[test]
+    fn the_table_shrinks_under_steady_use_and_old_leases_stay_closed() {
+        let (mut leases, mut list) = (Leases::default(), OpenList::default());
+        let old = open_many(&mut leases, &mut list, 10 * KEPT_SLOTS);
+        let (last, others) = old.split_last().unwrap();
+        others.iter().for_each(|lease| assert!(leases.close(&mut list, *lease).is_some()));
+        leases.shrink();
+        open_many(&mut leases, &mut list, 10);
+        assert!(leases.close(&mut list, *last).is_some());
+        leases.shrink();
+        assert_eq!((leases.slots.len(), leases.open_count()), (KEPT_SLOTS, 10));
+        open_many(&mut leases, &mut list, 10 * KEPT_SLOTS);
+        assert!(old.iter().all(|lease| leases.at(*lease).is_none()));
     }
 }

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 /// About the memory of one message's past in a map.
 const UNRECORDED_BYTES: usize = 100;
+/// An entry of a growing chunk also has spare capacity, and the snapshot has to copy it.
+const GROWING_FACTOR: usize = 3;
 
 /// The memory that the index of one or all queues takes, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -15,7 +17,7 @@ const UNRECORDED_BYTES: usize = 100;
 pub struct IndexUsage {
     /// The entries of durable queues, which count toward the budget.
     pub entries: u64,
-    /// The part of `entries` that can leave memory after the next snapshot.
+    /// The memory that is needed until the next snapshot has saved the new entries.
     pub unsaved: u64,
     /// The part of `entries` that snapshots keep in their roots, so that it stays in memory.
     pub(crate) inline: u64,
@@ -64,7 +66,8 @@ impl Queue {
             if chunk.is_inline(slot + 1 == places.len(), mode) {
                 inline += chunk.unsaved_bytes();
             } else if mode.is_extended() {
-                unsaved += chunk.unsaved_bytes();
+                let factor = if chunk.is_growing() { GROWING_FACTOR } else { 1 };
+                unsaved += factor * chunk.unsaved_bytes();
             }
             can_shrink = can_shrink || chunk.can_trim(mode, 0);
         }

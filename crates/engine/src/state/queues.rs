@@ -13,7 +13,8 @@ use std::collections::{BTreeSet, VecDeque};
 /// The queues, by number.
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
-    pub(crate) all: HashMap<QueueId, Queue, FixedState>,
+    /// A queue is large, so the table's free places and its growth would double their memory.
+    pub(crate) all: HashMap<QueueId, Box<Queue>, FixedState>,
     pub(crate) lists: Lists,
     pub(crate) shared: SharedChunks,
     /// The sum of the queues' last measurements.
@@ -103,7 +104,12 @@ impl Lists {
 impl Queues {
     #[inline]
     pub(crate) fn get(&self, id: QueueId) -> Option<&Queue> {
-        self.all.get(&id)
+        self.all.get(&id).map(Box::as_ref)
+    }
+
+    /// Returns all queues, in no particular order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Queue> + Clone {
+        self.all.values().map(Box::as_ref)
     }
 
     /// Changes a queue, if it is there, and sees to what it needs then.
@@ -142,7 +148,7 @@ impl Queues {
     /// Adds a queue.
     pub(crate) fn insert(&mut self, mut queue: Queue) {
         self.lists.file(&mut queue);
-        self.all.insert(queue.id, queue);
+        self.all.insert(queue.id, Box::new(queue));
     }
 
     /// Takes a queue out.
@@ -153,12 +159,12 @@ impl Queues {
         self.lists.large.remove(&id);
         self.lists.keyed.remove(&id);
         self.lists.forks.remove(&id);
-        Some(queue)
+        Some(*queue)
     }
 
     /// Durable queues in the order of their numbers.
     pub(crate) fn durable(&self) -> Vec<&Queue> {
-        let mut durable: Vec<_> = self.all.values().filter(|q| q.id.is_durable()).collect();
+        let mut durable: Vec<_> = self.iter().filter(|q| q.id.is_durable()).collect();
         durable.sort_unstable_by_key(|queue| queue.id);
         durable
     }

@@ -78,11 +78,6 @@ impl Backend {
             options.testing.clocks = crate::serve::test_clock::clocks();
         }
         shards::reject_part(&settings.data).context("cannot start the cluster node")?;
-        // The allocator keeps a 4 MiB block for each thread and size of batch. Shards have many of
-        // both, so huge pages would double the node's memory, and they save no CPU time here.
-        if cluster.shards.max(shards::count_in(&settings.data)?) > 1 {
-            crate::platform::disable_huge_pages();
-        }
         let node = Node::start(cluster, &settings.data, options.clone()).await;
         let node = node.context("cannot start the cluster node")?;
         node.set_users(&describe_users(settings), settings.is_open() && without_users.is_none());

@@ -1,5 +1,6 @@
 //! The running broker: startup, logging, signals and configuration reloads.
 
+pub(crate) mod allocator;
 pub(crate) mod assemble;
 pub(crate) mod backend;
 pub(crate) mod banner;

@@ -98,5 +98,6 @@ mod transcript;
 mod udp;
 mod unreceived;
 mod upgrade;
+mod waiting;
 mod wall_time;
 mod websocket;

@@ -12,6 +12,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::cli::folder_report::print;
 use crate::cli::item;
+use crate::serve::allocator;
 
 mod access;
 mod activate;
@@ -315,7 +316,9 @@ fn start_runtime(mut builder: Builder) -> anyhow::Result<Runtime> {
 
 /// Runs a broker on a thread for each core.
 fn run_broker(broker: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+    allocator::configure();
     let runtime = start_runtime(Builder::new_multi_thread())?;
+    runtime.spawn(allocator::return_freed_memory());
     let outcome = runtime.block_on(broker);
     runtime.shutdown_timeout(STRAGGLERS_TIME_MAX);
     outcome

@@ -1,0 +1,111 @@
+//! Memory budgets through the real binary: paged backlogs, route caches, ordering keys, and memory
+//! alarms that name their cause and end.
+
+use courant_e2e::broker::{Broker, until};
+use courant_e2e::client::{Client, Incoming};
+use courant_e2e::mqtt::{Hello, Mqtt};
+use courant_wire::mqtt::Version;
+use std::fmt::Write as _;
+
+const MIB: u64 = 1 << 20;
+
+fn stat(broker: &Broker, name: &str) -> u64 {
+    broker.json("stats --json")[0][name].as_u64().unwrap()
+}
+
+/// Publishes small messages in one write, and waits for the confirm of the last one.
+fn fill(broker: &Broker, count: u64, target: impl Fn(u64) -> String) {
+    let mut lines = String::new();
+    for number in 0..count {
+        let request = if number + 1 == count { " req:last" } else { "" };
+        writeln!(lines, "PUB {}{request} 8\n{number:08}", target(number)).unwrap();
+    }
+    let mut client = Client::connect_quiet(broker.address()).unwrap();
+    client.send(lines.as_bytes()).unwrap();
+    let answer = client.incoming(std::time::Duration::from_mins(1)).unwrap();
+    assert!(matches!(answer, Incoming::Ok(_)), "{answer:?}");
+}
+
+/// Takes messages, and nacks each with a long delay.
+fn postpone(broker: &Broker, count: u64) -> Client {
+    let mut worker = Client::connect_quiet(broker.address()).unwrap();
+    worker.line("SUB queue:jobs req:sub credit:1000").unwrap();
+    for _ in 0..count {
+        let handle = worker.message().unwrap().handle.unwrap();
+        worker.send(format!("NACK msg_id:{handle} delay:3600000\n").as_bytes()).unwrap();
+    }
+    worker
+}
+
+#[test]
+fn retries_leave_memory_and_are_counted_after_a_kill() {
+    const JOBS: u64 = 60_000;
+    let mut broker = Broker::launched(|it| it.with("COURANT_MEMORY_QUEUE_INDEX_BYTES", &MIB));
+    broker.done("declare queue jobs");
+    fill(&broker, JOBS, |_| "queue:jobs".into());
+    let _worker = postpone(&broker, JOBS);
+    let delayed = |broker: &Broker| broker.json("stats queue:jobs --json")[0]["delayed"].clone();
+    until("all are delayed", || delayed(&broker) == JOBS);
+    // The parts are measured once a second.
+    std::thread::sleep(std::time::Duration::from_millis(1_500));
+    until("the index is within its budget", || stat(&broker, "memory_queue_index_bytes") <= MIB);
+    assert!(stat(&broker, "memory_queue_summaries_bytes") < 2 * JOBS);
+    broker.kill();
+    assert_eq!(delayed(&broker), JOBS);
+}
+
+#[test]
+fn devices_that_never_repeat_a_topic_share_one_cache_budget() {
+    const LIMIT: u64 = 256 * MIB;
+    let broker = Broker::launched(|it| it.mqtt().with("COURANT_LIMITS_MEMORY_MAX_BYTES", &LIMIT));
+    let address = broker.server().mqtt_address().unwrap();
+    let devices = (0..100).map(|number| {
+        let id = format!("device-{number}");
+        let hello = Hello { id: &id, is_clean: true, will: None, expiry_s: 0 };
+        let mut device = Mqtt::open(address, Version::V5, &hello).unwrap().0;
+        for request in 0..1_000 {
+            device.publish((&format!("fleet/{id}/{request:0100}"), "on"), 0, 0).unwrap();
+        }
+        device.publish_acked(("fleet/done", ""), false, &[]).unwrap();
+        device
+    });
+    let _devices: Vec<_> = devices.collect();
+    std::thread::sleep(std::time::Duration::from_millis(1_500));
+    let held = stat(&broker, "memory_route_caches_bytes");
+    assert!((LIMIT / 32..=LIMIT / 16).contains(&held), "{held}");
+}
+
+#[test]
+fn an_alarm_names_its_cause_and_ends_with_it() {
+    let broker = Broker::launched(|launch| {
+        let launch = launch.with("COURANT_LIMITS_MEMORY_MAX_BYTES", &(200 * MIB));
+        launch.with("COURANT_MEMORY_TRANSIENT_BYTES", &(2048 * MIB))
+    });
+    let mut client = broker.client();
+    client.line("DECLARE queue:big durable:no").unwrap();
+    let body = vec![b'x'; 40_000];
+    until("publishing is blocked", || {
+        (0..500).any(|_| client.publish("queue:big", &body).is_err())
+    });
+    until("the alarm is reported", || stat(&broker, "memory_alarm_since") > 0);
+    let explained = broker.run("explain queue:big").stdout;
+    assert!(explained.contains("mainly because of transient messages"), "{explained}");
+    broker.done("purge queue:big --yes");
+    until("the alarm has ended", || stat(&broker, "memory_alarm_since") == 0);
+    broker.client().publish("queue:big", &body).unwrap();
+}
+
+#[test]
+fn explain_names_the_limit_on_ordering_keys() {
+    const LIMIT: u64 = 128 * MIB;
+    // Keys take an eighth of the limit, at 128 bytes each.
+    const KEYS: u64 = LIMIT / 8 / 128;
+    let broker = Broker::launched(|it| it.with("COURANT_LIMITS_MEMORY_MAX_BYTES", &LIMIT));
+    broker.done("declare queue jobs");
+    fill(&broker, KEYS + 10, |number| format!("queue:jobs ordering:{number}"));
+    let _worker = postpone(&broker, KEYS);
+    until("the limit is named", || {
+        let explained = broker.run("explain queue:jobs").stdout;
+        explained.contains("no memory for more keys") && explained.contains(&KEYS.to_string())
+    });
+}
