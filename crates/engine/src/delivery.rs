@@ -256,6 +256,11 @@ impl Lease {
         u32::try_from(self.0 >> Self::SLOT_BITS & Self::MASK).unwrap_or(u32::MAX)
     }
 
+    /// Returns how far its generation is past another one. Generations wrap around.
+    pub(crate) fn generations_since(self, earlier: u32) -> u32 {
+        self.generation().wrapping_sub(earlier) % (1 << Self::SLOT_BITS)
+    }
+
     pub(crate) fn slot(self) -> u32 {
         // The mask leaves 24 bits.
         u32::try_from(self.0 & Self::MASK).unwrap_or(u32::MAX)

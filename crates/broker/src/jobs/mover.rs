@@ -50,13 +50,7 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
     let mut warnings = Warnings::default();
     while !shutdown.park(pause) {
         is_behind = is_behind && shard.find_dead();
-        let mut is_held = false;
         while !shutdown.is_requested() {
-            // Each dead letter adds an entry to the index, as a new message does.
-            is_held = shard.is_waiting_for_index();
-            if is_held {
-                break;
-            }
             if tried.passed() >= PAUSE {
                 waiting.retry(&mut |it, paused| {
                     shard.try_move(it, paused, crossing.as_mut(), &mut warnings)
@@ -83,8 +77,7 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
             }
         }
         let is_crossing = crossing.as_ref().is_some_and(Crossing::is_busy);
-        let has_more = is_behind || is_crossing || is_held || !waiting.is_empty();
-        pause = if has_more { PAUSE } else { IDLE };
+        pause = if is_behind || is_crossing || !waiting.is_empty() { PAUSE } else { IDLE };
     }
 }
 

@@ -55,7 +55,7 @@ impl Shard {
         }
     }
 
-    /// Evicts entries from memory, and shares the memory for ordering keys among the queues.
+    /// Evicts entries and unused leases, and shares the memory for ordering keys among the queues.
     pub(crate) fn evict(&self) {
         let budget = self.index_budget();
         let key_bytes = self.share_of(self.alarms.memory_max_bytes()) / KEY_SHARES;
@@ -63,6 +63,7 @@ impl Shard {
         let state = &mut *self.lock();
         Stats::set(&self.stats.chunk_bytes, state.engine.evict(budget));
         state.engine.limit_keys(key_bytes, budget);
+        state.engine.shrink_leases();
         self.check_index(state);
     }
 

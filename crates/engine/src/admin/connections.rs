@@ -269,7 +269,7 @@ impl Engine {
     /// Returns whether a subscription is exclusive and, if its queue has a single active consumer,
     /// whether it is that one.
     pub fn exclusive_and_active(&self, id: SubscriptionId) -> Option<(bool, Option<bool>)> {
-        let queue = self.queues.all.get(&self.volatile.subscriptions.get(id.0)?.queue)?;
+        let queue = self.queues.get(self.volatile.subscriptions.get(id.0)?.queue)?;
         let consumers = &queue.consumers;
         let is_active = consumers
             .active

@@ -1,7 +1,7 @@
 //! Keeps the index of all queues within its budget.
 //!
-//! Chunks that were never loaded leave memory from half of the budget on, which leaves the rest to
-//! new entries. The one farthest from the head of its queue goes first. Above the budget, the
+//! Chunks that were never loaded leave memory first, the one farthest from the head of its queue
+//! before the others. They keep at most half of the budget, which leaves room for new entries. The
 //! loaded ones follow in the order of their loads. A chunk that was loaded or has a timer keeps its
 //! next entries, and all such entries share a part of the budget.
 
@@ -34,9 +34,8 @@ const KEYS_MIN: u64 = 16;
 
 impl Engine {
     /// Removes entries from memory until those of durable queues take no more than a budget, or no
-    /// more can leave. Returns what they take then. It also frees unused slots for deliveries.
+    /// more can leave. Returns what they take then.
     pub fn evict(&mut self, entries_bytes_max: u64) -> u64 {
-        self.volatile.leases.shrink();
         if self.has_extended_snapshots() && self.index_usage().inline > entries_bytes_max / 2 {
             self.raise_paging_mode(PagingMode::Full);
         }
@@ -71,6 +70,11 @@ impl Engine {
         self.volatile.leases.heap_bytes() as u64
     }
 
+    /// Frees the memory that earlier unacked deliveries have left unused.
+    pub fn shrink_leases(&mut self) {
+        self.volatile.leases.shrink();
+    }
+
     /// Shares the memory for ordering keys among the queues that use any. `key_bytes_max` is for
     /// the keys in use, and a part of the index's budget is for their lines.
     pub fn limit_keys(&mut self, key_bytes_max: u64, entries_bytes_max: u64) {
@@ -103,18 +107,19 @@ impl Engine {
 
     fn evict_to(&mut self, target: u64, budget: u64) -> u64 {
         let mut bytes = self.index_usage().entries;
-        let unloaded_target = target.min(budget / 2);
-        if bytes <= unloaded_target {
+        if bytes <= target.min(budget / 2) {
             return bytes;
         }
-        let (victims, keepers) = self.queues.victims();
+        let (victims, keepers, mut unloaded_bytes) = self.queues.victims();
         let kept_bytes = usize::try_from(budget / KEPT_SHARES / keepers.max(1)).unwrap_or(0);
         let mode = self.snapshots.mode;
         let Queues { all, lists, shared, .. } = &mut self.queues;
         for (loaded, _, id, number) in victims {
-            let target = if loaded == 0 { unloaded_target } else { target };
-            let Some(queue) = all.get_mut(&id).filter(|_| bytes > target) else { break };
-            bytes = bytes.saturating_sub(queue.trim(number, kept_bytes, mode));
+            let is_over = bytes > target || loaded == 0 && unloaded_bytes > budget / 2;
+            let Some(queue) = all.get_mut(&id).filter(|_| is_over) else { break };
+            let freed = queue.trim(number, kept_bytes, mode);
+            (bytes, unloaded_bytes) =
+                (bytes.saturating_sub(freed), unloaded_bytes.saturating_sub(freed));
             if let Some(place) = queue.stored.chunks.place_mut(number) {
                 shared.share(&mut place.chunk);
             }
@@ -128,19 +133,23 @@ impl Engine {
 type Victim = (u64, Reverse<usize>, QueueId, u64);
 
 impl Queues {
-    /// Returns the chunks with resident entries, and the number of those that keep some.
-    fn victims(&self) -> (Vec<Victim>, u64) {
-        let (mut victims, mut keepers) = (Vec::new(), 0);
+    /// Returns the chunks with resident entries, the number of those that keep some, and the memory
+    /// of those that were never loaded.
+    fn victims(&self) -> (Vec<Victim>, u64, u64) {
+        let (mut victims, mut keepers, mut unloaded_bytes) = (Vec::new(), 0, 0);
         for queue in self.lists.large.iter().filter_map(|id| self.all.get(id)) {
             for (slot, place) in queue.stored.chunks.places.iter().enumerate() {
                 if place.chunk.resident_bytes() > 0 && !queue.is_pinned(place) {
                     keepers += u64::from(keeps_entries(&place.chunk));
+                    if place.chunk.loaded == 0 {
+                        unloaded_bytes += place.chunk.resident_bytes() as u64;
+                    }
                     victims.push((place.chunk.loaded, Reverse(slot), queue.id, place.number));
                 }
             }
         }
         victims.sort_unstable();
-        (victims, keepers)
+        (victims, keepers, unloaded_bytes)
     }
 }
 

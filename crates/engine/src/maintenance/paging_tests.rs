@@ -271,6 +271,20 @@ fn waiting_messages_take_almost_no_memory_and_are_counted_after_a_restart() {
 }
 
 #[test]
+fn a_delayed_message_does_not_overtake_one_that_the_cursor_has_passed() {
+    let mut scene = Scene::new(false);
+    scene.publish(1, 0);
+    scene.run();
+    scene.publish(1, 0);
+    scene.now_ms += 250;
+    // The timers have not run yet.
+    let Node { engine, effects, .. } = &mut scene.leader;
+    while engine.dispatch(scene.now_ms, effects) {}
+    std::mem::take(effects).deliveries.into_iter().for_each(|delivery| scene.check(delivery));
+    scene.finish();
+}
+
+#[test]
 fn a_claim_finds_the_messages_that_a_line_does_not_list() {
     for has_turns in [false, true] {
         let mut scene = Scene::new(has_turns);

@@ -50,8 +50,10 @@ pub(crate) struct Leases {
     slots: Vec<Open>,
     /// Slots to use again, with their next generation: who opens one need not read it.
     free: Vec<(u32, u32)>,
-    /// The highest generation of a slot that was removed, so that its leases never match again.
+    /// New slots continue after this generation, so that the leases of removed ones do not match.
     removed_generation: u32,
+    /// The number of slots after the last call of [`Self::shrink`] that sorted `free`.
+    sorted_len: usize,
 }
 
 impl Leases {
@@ -85,11 +87,15 @@ impl Leases {
         }
         let used = self.slots.iter().rposition(|open| open.is_live).map_or(0, |last| last + 1);
         let len = used.max(KEPT_SLOTS);
-        let generations = self.slots.drain(len..).map(|open| open.lease.generation());
-        self.removed_generation = generations.fold(self.removed_generation, u32::max);
+        if len == self.slots.len() && len == self.sorted_len {
+            return;
+        }
+        let base = self.removed_generation;
+        let uses = self.slots.drain(len..).map(|open| open.lease.generations_since(base));
+        (self.removed_generation, self.sorted_len) =
+            (base.wrapping_add(uses.max().unwrap_or(0)), len);
         self.free.retain(|(slot, _)| (*slot as usize) < len);
-        // A stable sort takes linear time if the last call has left the list in order.
-        self.free.sort_by_key(|(slot, _)| Reverse(*slot));
+        self.free.sort_unstable_by_key(|(slot, _)| Reverse(*slot));
         self.slots.shrink_to_fit();
         self.free.shrink_to_fit();
     }
@@ -107,7 +113,7 @@ impl Leases {
         taken: Taken,
         (queue, subscription, deadline_ms): (QueueId, SubscriptionId, u64),
     ) -> Lease {
-        let first_generation = self.removed_generation + 1;
+        let first_generation = self.removed_generation.wrapping_add(1);
         let added = || (u32::try_from(self.slots.len()).unwrap_or(NIL), first_generation);
         let (slot, generation) = self.free.pop().unwrap_or_else(added);
         let lease = Lease::new(self.term, generation, slot);

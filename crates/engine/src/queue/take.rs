@@ -87,7 +87,7 @@ impl Queue {
         let not_before_ms = has.not_before_ms.max(past.not_before_ms);
         // A retry keeps its turn, even if an earlier message has the key after a restart. A message
         // that was published with a delay joins the line only when it is due.
-        let is_due = not_before_ms <= now_ms && (key == 0 || !self.awaits_round(entry, past));
+        let is_due = not_before_ms <= now_ms && (key == 0 || !self.awaits_timers(entry, past));
         let needs_key = key != 0 && (past.not_before_ms > now_ms || is_due);
         if needs_key && self.keys.has_to_wait(key, entry.position) {
             self.block(rank);
@@ -104,12 +104,10 @@ impl Queue {
         true
     }
 
-    /// Returns true if a message that was published with a delay has to wait for the timers,
-    /// because an older one with its key may be due in a chunk that they have not scanned.
-    fn awaits_round(&self, entry: &Entry, past: &Past) -> bool {
-        self.delays.is_in_round()
-            && past.not_before_ms == 0
-            && self.stored.chunks.state(entry.position) == State::Delayed
+    /// Returns true for a message that was published with a delay, until the timers make it ready.
+    /// They go in order, whereas the cursor may have passed an older one with its key.
+    fn awaits_timers(&self, entry: &Entry, past: &Past) -> bool {
+        past.not_before_ms == 0 && self.stored.chunks.state(entry.position) == State::Delayed
     }
 
     /// Marks a message that has joined a line.

@@ -135,11 +135,6 @@ impl Timers {
         self.round_ms = now_ms;
     }
 
-    /// Returns true if a round has not scanned all of its chunks yet.
-    pub(crate) fn is_in_round(&self) -> bool {
-        self.chunks.first().is_some_and(|(at_ms, _)| *at_ms <= self.round_ms)
-    }
-
     /// Returns the chunk whose page the round waits for.
     pub(crate) fn awaited(&self) -> Option<u64> {
         self.awaited.map(|(number, _)| number)

@@ -2,7 +2,7 @@
 //! alarms that name their cause and end.
 
 use courant_e2e::broker::{Broker, until};
-use courant_e2e::client::{Client, Incoming};
+use courant_e2e::client::{Client, Incoming, field};
 use courant_e2e::mqtt::{Hello, Mqtt};
 use courant_wire::mqtt::Version;
 use std::fmt::Write as _;
@@ -44,7 +44,10 @@ fn retries_leave_memory_and_are_counted_after_a_kill() {
     broker.done("declare queue jobs");
     fill(&broker, JOBS, |_| "queue:jobs".into());
     let _worker = postpone(&broker, JOBS);
-    let delayed = |broker: &Broker| broker.json("stats queue:jobs --json")[0]["delayed"].clone();
+    let delayed = |broker: &Broker| {
+        let counts = broker.client().line("STATS queue:jobs").unwrap();
+        field(&counts, "delayed").unwrap().parse::<u64>().unwrap()
+    };
     until("all are delayed", || delayed(&broker) == JOBS);
     // The parts are measured once a second.
     std::thread::sleep(std::time::Duration::from_millis(1_500));
@@ -72,7 +75,8 @@ fn devices_that_never_repeat_a_topic_share_one_cache_budget() {
     let _devices: Vec<_> = devices.collect();
     std::thread::sleep(std::time::Duration::from_millis(1_500));
     let held = stat(&broker, "memory_route_caches_bytes");
-    assert!((LIMIT / 32..=LIMIT / 16).contains(&held), "{held}");
+    // Each connection keeps a small table beyond the budget.
+    assert!((LIMIT / 32..=LIMIT / 16 + MIB).contains(&held), "{held}");
 }
 
 #[test]
@@ -81,6 +85,8 @@ fn an_alarm_names_its_cause_and_ends_with_it() {
         let launch = launch.with("COURANT_LIMITS_MEMORY_MAX_BYTES", &(200 * MIB));
         launch.with("COURANT_MEMORY_TRANSIENT_BYTES", &(2048 * MIB))
     });
+    let status = std::fs::read_to_string(format!("/proc/{}/status", broker.server().pid()));
+    assert!(!status.unwrap_or_default().contains("THP_enabled:\t1"), "huge pages are enabled");
     let mut client = broker.client();
     client.line("DECLARE queue:big durable:no").unwrap();
     let body = vec![b'x'; 40_000];
@@ -90,7 +96,7 @@ fn an_alarm_names_its_cause_and_ends_with_it() {
     until("the alarm is reported", || stat(&broker, "memory_alarm_since") > 0);
     let explained = broker.run("explain queue:big").stdout;
     assert!(explained.contains("mainly because of transient messages"), "{explained}");
-    broker.done("purge queue:big --yes");
+    broker.done("purge queue:big");
     until("the alarm has ended", || stat(&broker, "memory_alarm_since") == 0);
     broker.client().publish("queue:big", &body).unwrap();
 }

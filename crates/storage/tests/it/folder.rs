@@ -145,9 +145,9 @@ fn one_process_at_a_time() {
 #[test]
 fn a_newer_folder_a_foreign_one_and_a_wrong_size_are_refused() {
     let disk = filled(1);
-    disk.damage("manifest", |bytes| bytes[8] = 15);
-    disk.damage("manifest.2", |bytes| bytes[8] = 15);
-    assert!(matches!(open(&disk), Err(OpenError::Newer { found: 15, known: 14 })));
+    disk.damage("manifest", |bytes| bytes[8] = 16);
+    disk.damage("manifest.2", |bytes| bytes[8] = 16);
+    assert!(matches!(open(&disk), Err(OpenError::Newer { found: 16, known: 15 })));
     let disk = SimDisk::new();
     disk.mount().create("holiday.jpg").unwrap();
     assert!(matches!(open(&disk), Err(OpenError::Foreign { .. })));

@@ -316,9 +316,8 @@ fn start_runtime(mut builder: Builder) -> anyhow::Result<Runtime> {
 
 /// Runs a broker on a thread for each core.
 fn run_broker(broker: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
-    allocator::configure();
+    allocator::start().context("cannot start a thread; raise `ulimit -u`")?;
     let runtime = start_runtime(Builder::new_multi_thread())?;
-    runtime.spawn(allocator::return_freed_memory());
     let outcome = runtime.block_on(broker);
     runtime.shutdown_timeout(STRAGGLERS_TIME_MAX);
     outcome

@@ -27,8 +27,6 @@ fn every_node_serves_all_shards() {
         http.call(&format!("PUT /v1/queues/{queue}"), "{}").unwrap().is(204);
         http.call(&format!("POST /v1/queues/{queue}/messages"), "http").unwrap().is(200);
     }
-    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster[node].pid().unwrap()));
-    assert!(!status.unwrap().contains("THP_enabled:\t1"), "huge pages are disabled");
     datagrams_reach_every_shard(&cluster, node, &queues);
     mqtt_has_one_home(&cluster);
     commands_show_the_shards(&mut cluster, &queues);
