@@ -238,7 +238,7 @@ impl ShardSession {
              only after that consumer disconnects."
         } else if consumers.iter().all(|consumer| consumer.is_stalled) {
             "The consumers are not reading from their connections."
-        } else if let Some(sentence) = self.explain_key_limit(name) {
+        } else if let Some(sentence) = self.explain_memory_limit(name) {
             return Some(Finding::new(sentence, states));
         } else {
             let waiting = self.look(name).await;
@@ -249,9 +249,15 @@ impl ShardSession {
         Some(Finding::new(sentence, format!("courant ls consumers {place}")))
     }
 
-    /// Returns a sentence if the queue has no memory for another ordering key.
-    fn explain_key_limit(&self, name: &str) -> Option<String> {
+    /// Returns a sentence if the queue has no memory for another delivery or ordering key.
+    fn explain_memory_limit(&self, name: &str) -> Option<String> {
         let engine = &self.shard.lock().engine;
+        if engine.is_at_lease_limit() {
+            let sentence = "Consumers get fewer messages than their prefetch allows, because the \
+                broker has no memory for more unacked ones. Lower the prefetch of those that hold \
+                many, or raise limits.memory_max_bytes.";
+            return Some(sentence.to_owned());
+        }
         let keys =
             engine.keys_at_limit(engine.queue_of(self.id, Operation::Inspect, name).ok()?)?;
         Some(format!(

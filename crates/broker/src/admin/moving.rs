@@ -73,14 +73,20 @@ impl ShardSession {
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
         let mut results = Vec::with_capacity(messages.len());
         for id in messages {
-            results.push(match self.take_to_move(queue, *id).await {
-                Ok(leaving) => {
-                    let (shard, to, mover) = (Arc::clone(&self.shard), Arc::clone(to), self.id);
-                    tasks::blocking(move || shard.send_on(mover, &leaving, to.as_ref().as_ref()))
-                        .await
+            results.push(loop {
+                let leaving = match self.take_to_move(queue, *id).await {
+                    Ok(leaving) => leaving,
+                    Err(error @ (Refusal::NoSuchMessage | Refusal::BodyUnreadable)) => {
+                        break Err(error);
+                    }
+                    Err(refusal) => return Err(refusal),
+                };
+                let (shard, to, mover) = (Arc::clone(&self.shard), Arc::clone(to), self.id);
+                let send = move || shard.send_on(mover, &leaving, to.as_ref().as_ref());
+                match tasks::blocking(send).await {
+                    Err(Refusal::TooManyInFlight) => self.log_room().await,
+                    sent => break sent,
                 }
-                Err(refusal @ (Refusal::NoSuchMessage | Refusal::BodyUnreadable)) => Err(refusal),
-                Err(refusal) => return Err(refusal),
             });
             results.last().map_or(Ok(()), |last| self.shard.check_read(last))?;
         }

@@ -12,7 +12,8 @@ impl Session {
     /// Purges the messages that are currently ready in a queue, and returns their number.
     ///
     /// This returns once the purge is committed. The purge itself may continue in the background,
-    /// and it resumes after a crash. Unacked messages are not removed.
+    /// and it resumes after a crash. The queue delivers nothing until it ends. Unacked messages
+    /// are not removed.
     pub async fn purge(&mut self, queue: &str) -> Result<u64, Refusal> {
         self.router.call(Purge { queue }).await?
     }

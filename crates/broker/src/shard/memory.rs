@@ -16,8 +16,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 const UNSAVED_BYTES_MIN: u64 = 8 << 20;
 /// During a memory alarm, the index gets this part of its budget.
 const ALARM_SHARES: u64 = 4;
-/// The parts of the memory limit that ordering keys and route caches may use.
+/// The parts of the memory limit that ordering keys, unacked messages and route caches may use.
 const KEY_SHARES: u64 = 8;
+const LEASE_SHARES: u64 = 8;
 const ROUTE_SHARES: u64 = 16;
 
 #[derive(Debug, Default)]
@@ -55,15 +56,15 @@ impl Shard {
         }
     }
 
-    /// Evicts entries and unused leases, and shares the memory for ordering keys among the queues.
+    /// Evicts entries from memory, and limits the ordering keys and the unacked messages.
     pub(crate) fn evict(&self) {
         let budget = self.index_budget();
-        let key_bytes = self.share_of(self.alarms.memory_max_bytes()) / KEY_SHARES;
+        let limit = self.share_of(self.alarms.memory_max_bytes());
         // This also runs on followers, so it must not dispatch. On a leader, the next tick does.
         let state = &mut *self.lock();
         Stats::set(&self.stats.chunk_bytes, state.engine.evict(budget));
-        state.engine.limit_keys(key_bytes, budget);
-        state.engine.shrink_leases();
+        state.engine.limit_keys(limit / KEY_SHARES, budget);
+        state.engine.limit_leases(limit / LEASE_SHARES);
         self.check_index(state);
     }
 

@@ -67,6 +67,7 @@ impl Engine {
         needs_read: &mut dyn FnMut(SessionId, u64, u32) -> bool,
         effects: &mut Effects,
     ) {
+        let is_purging = self.is_purging(id);
         let VolatileState { sessions, subscriptions, leases, alarms, isolating, .. } =
             &mut self.volatile;
         let suspect_below = self.durable.suspect_below;
@@ -75,7 +76,7 @@ impl Engine {
             Hands { left, sessions, subscriptions, leases, alarms, now_ms, suspect_below, reads };
         let Some(queue) = self.queues.all.get_mut(&id) else { return };
         queue.filed &= !(Need::Turn as u8);
-        if queue.policies.paused {
+        if queue.policies.paused || is_purging {
             return;
         }
         while !hands.left.is_spent() {
@@ -203,7 +204,8 @@ impl Hands<'_> {
     fn give_turn(&mut self, queue: &mut Queue, turn: Turn, effects: &mut Effects) -> bool {
         let (id, _) = turn;
         let Some(subscription) = self.subscriptions.get_mut(id.0) else { return false };
-        let may_have = queue.may_serve(id) && !self.leases.is_full();
+        let allowed = self.leases.allowance(subscription.credit.messages);
+        let may_have = allowed > 0 && queue.may_serve(id) && !self.leases.is_full();
         let session = self.sessions.get_mut(subscription.session);
         let Some(session) = session.filter(|who| may_have && who.accepts(subscription)) else {
             subscription.has_turn = false;
@@ -212,7 +214,7 @@ impl Hands<'_> {
         let start = u32::try_from(effects.deliveries.len()).unwrap_or(u32::MAX);
         let (mut got, mut acked, mut bytes) = (0, 0, 0);
         let is_manual = subscription.settling == Settling::Manual;
-        let max = room(subscription, session).min(turn_size(queue));
+        let max = room(subscription, session).min(turn_size(queue)).min(allowed);
         let has_any_size = is_manual && subscription.has_any_size(session);
         let deadline_ms = self.now_ms.saturating_add(subscription.visibility_ms);
         let queue_id = queue.id;

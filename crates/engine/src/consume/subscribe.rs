@@ -264,6 +264,7 @@ impl Engine {
         }
         let id = self.holder_of(session, queue, false)?;
         self.note_queue_use(session, queue);
+        let is_purging = self.is_purging(queue);
         let volatile = &mut self.volatile;
         if volatile.leases.is_full() {
             return Err(Refusal::TooManyDeliveries);
@@ -279,7 +280,7 @@ impl Engine {
             there.note_use(now_ms);
             there.polled_ms = now_ms;
             let is_busy = volatile.drain != Drain::Off && there.leased > 0;
-            if there.policies.paused || is_draining || is_busy {
+            if there.policies.paused || is_purging || is_draining || is_busy {
                 return Err(Refusal::NothingWaiting);
             }
             let Some(taken) = there.next(now_ms, effects) else {

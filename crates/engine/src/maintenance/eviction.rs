@@ -6,6 +6,7 @@
 //! next entries, and all such entries share a part of the budget.
 
 use crate::engine::Engine;
+use crate::id::SubscriptionId;
 use crate::name::QueueId;
 use crate::queue::chunk::Chunk;
 use crate::queue::chunk::residency::PagingMode;
@@ -29,6 +30,10 @@ const LISTED_BYTES: u64 = 12;
 const KEY_BYTES: u64 = 128;
 /// A deduplication key and its place in the table.
 const DEDUPLICATION_KEY_BYTES: u64 = 48;
+/// About the memory of an unacked delivery, at the moment when it returns to its queue.
+const LEASE_BYTES: u64 = 128;
+/// A shard can always have this many unacked deliveries.
+const LEASES_MIN: u64 = 1 << 16;
 /// A queue can always use this many keys.
 const KEYS_MIN: u64 = 16;
 
@@ -70,9 +75,21 @@ impl Engine {
         self.volatile.leases.heap_bytes() as u64
     }
 
-    /// Frees the memory that earlier unacked deliveries have left unused.
-    pub fn shrink_leases(&mut self) {
-        self.volatile.leases.shrink();
+    /// Limits the memory for unacked deliveries, and frees what earlier ones have left unused.
+    pub fn limit_leases(&mut self, bytes_max: u64) {
+        let leases = &mut self.volatile.leases;
+        let count = LEASES_MIN.max(bytes_max / LEASE_BYTES);
+        leases.shared_max = usize::try_from(count).unwrap_or(usize::MAX);
+        leases.shrink();
+        if leases.take_relief() {
+            let all = self.volatile.subscriptions.iter().map(|(key, _)| SubscriptionId(key));
+            all.collect::<Vec<_>>().into_iter().for_each(|id| self.offer_turn(id));
+        }
+    }
+
+    /// Returns true if there is no memory for more unacked deliveries.
+    pub fn is_at_lease_limit(&self) -> bool {
+        self.volatile.leases.is_at_limit()
     }
 
     /// Shares the memory for ordering keys among the queues that use any. `key_bytes_max` is for

@@ -5,8 +5,9 @@ use crate::effect::Effects;
 use crate::engine::Engine;
 use crate::id::{SessionId, WorkerId};
 use crate::limits::{LOOKED_AT_MAX, STEP_MESSAGES_MAX};
-use crate::queue::Queue;
+use crate::name::QueueId;
 use crate::queue::chunks::Chunks;
+use crate::queue::{Need, Queue};
 use crate::record::{Record, WorkerKind};
 use crate::refusal::Refusal;
 use crate::state::task::{Progress, Task, Worker};
@@ -43,6 +44,13 @@ impl Engine {
         Ok((ready, None))
     }
 
+    /// Returns true if a queue still has purged messages, so that it must not deliver any.
+    #[inline]
+    pub(crate) fn is_purging(&self, queue: QueueId) -> bool {
+        let workers = &self.volatile.workers;
+        !workers.is_empty() && workers.values().any(|it| !it.is_over && it.task.queue == queue)
+    }
+
     /// Returns true if [`Self::work`] has something to do.
     pub fn has_work(&self) -> bool {
         self.volatile.workers.values().any(|worker| !worker.is_over)
@@ -59,7 +67,11 @@ impl Engine {
                 break;
             }
             let done = queues.edit(worker.task.queue, |queue| {
-                queue.purge((worker.task.below, now_ms), &mut left, effects)
+                let (done, is_over) = queue.purge((worker.task.below, now_ms), &mut left, effects);
+                if is_over {
+                    queue.needs(Need::Turn);
+                }
+                (done, is_over)
             });
             let (done, is_over) = done.unwrap_or((0, true));
             worker.done += done;

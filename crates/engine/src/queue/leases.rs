@@ -13,6 +13,8 @@ use std::cmp::Reverse;
 const NIL: u32 = u32::MAX;
 /// The table keeps at least this many slots when it shrinks.
 const KEPT_SLOTS: usize = 4_096;
+/// Each subscription can have this many deliveries, so that others cannot starve it.
+const OWN_LEASES: u32 = 256;
 
 /// One open delivery.
 #[derive(Debug, Clone, Copy)]
@@ -44,8 +46,13 @@ pub(crate) struct OpenList {
 }
 
 /// All open deliveries of a shard.
-#[derive(Debug, Default)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub(crate) struct Leases {
+    /// Beyond this many, a subscription gets only [`OWN_LEASES`].
+    #[default(usize::MAX)]
+    pub(crate) shared_max: usize,
+    /// Whether a subscription has lost its turn because of that.
+    has_refused: bool,
     term: u64,
     slots: Vec<Open>,
     /// Slots to use again, with their next generation: who opens one need not read it.
@@ -98,6 +105,27 @@ impl Leases {
         self.free.sort_unstable_by_key(|(slot, _)| Reverse(*slot));
         self.slots.shrink_to_fit();
         self.free.shrink_to_fit();
+    }
+
+    /// Returns how many more a subscription may get that has some already.
+    #[inline]
+    pub(crate) fn allowance(&mut self, own: u32) -> u32 {
+        let shared = self.shared_max.saturating_sub(self.open_count());
+        let allowed = u32::try_from(shared).unwrap_or(u32::MAX).max(OWN_LEASES.saturating_sub(own));
+        if allowed == 0 {
+            self.has_refused = true;
+        }
+        allowed
+    }
+
+    /// Returns true if the shared limit is reached.
+    pub(crate) fn is_at_limit(&self) -> bool {
+        self.open_count() >= self.shared_max
+    }
+
+    /// Returns true once if subscriptions have lost their turns and can continue.
+    pub(crate) fn take_relief(&mut self) -> bool {
+        !self.is_at_limit() && std::mem::take(&mut self.has_refused)
     }
 
     /// How many more may be opened.

@@ -12,6 +12,9 @@ use crate::effect::Effects;
 use crate::limits::STEP_MESSAGES_MAX;
 use crate::record::{Back, Record, SeqRange};
 
+/// The capacity that a queue keeps for unwritten outcomes.
+const KEPT_OUTCOMES: usize = 4;
+
 /// Stands for the number of failed attempts of a message that a consumer rejected.
 const REJECTED: u16 = u16::MAX;
 
@@ -301,6 +304,9 @@ impl Queue {
             }
         }
         self.settled.clear();
+        if self.settled.capacity().max(self.came_back.capacity()) > KEPT_OUTCOMES {
+            self.needs(Need::Memory);
+        }
         if self.came_back.is_empty() {
             return;
         }
@@ -331,6 +337,14 @@ impl Queue {
         }
         came_back.clear();
         self.came_back = came_back;
+    }
+
+    /// Frees the lists of outcomes that a burst has left empty. Many queues would each keep theirs.
+    pub(super) fn shrink_outcomes(&mut self) {
+        if self.settled.is_empty() && self.came_back.is_empty() {
+            self.settled.shrink_to(KEPT_OUTCOMES);
+            self.came_back.shrink_to(KEPT_OUTCOMES);
+        }
     }
 
     /// Applies a record that takes messages out. Says how many there were.

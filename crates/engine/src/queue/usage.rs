@@ -41,6 +41,7 @@ impl IndexUsage {
 impl Queue {
     /// Measures its index. Also returns true if some entries could leave memory now.
     pub(crate) fn measure(&mut self, mode: PagingMode) -> (IndexUsage, bool) {
+        self.shrink_outcomes();
         let places = &self.stored.chunks.places;
         let (mut entries, mut unsaved, mut inline, mut can_shrink) = (0, 0, 0, false);
         let mut summaries = places.capacity() * size_of::<Place>()

@@ -115,3 +115,39 @@ fn explain_names_the_limit_on_ordering_keys() {
         explained.contains("no memory for more keys") && explained.contains(&KEYS.to_string())
     });
 }
+
+#[test]
+fn unacked_messages_share_a_limit_that_starves_nobody() {
+    const LIMIT: u64 = 96 * MIB;
+    const SHARED: u64 = LIMIT / 8 / 128;
+    let broker = Broker::launched(|it| it.with("COURANT_LIMITS_MEMORY_MAX_BYTES", &LIMIT));
+    broker.client().lines("DECLARE queue:jobs\nDECLARE queue:other").unwrap();
+    fill(&broker, 1_000, |_| "queue:other".into());
+    fill(&broker, SHARED + 10, |_| "queue:jobs".into());
+    let take =
+        |client: &mut Client, count| (0..count).for_each(|_| drop(client.message().unwrap()));
+    let subscriber = |queue: &str, count| {
+        let mut client = Client::connect_quiet(broker.address()).unwrap();
+        client.line(&format!("SUB queue:{queue} req:sub credit:60000")).unwrap();
+        take(&mut client, count);
+        client
+    };
+    let (first, _second) = (subscriber("jobs", 60_000), subscriber("jobs", SHARED - 60_000));
+    let mut other = subscriber("other", 256);
+    let explained = broker.done("explain queue:other");
+    assert!(explained.contains("256 unacked") && explained.contains("no memory"), "{explained}");
+    broker.done("pause queue:jobs");
+    drop(first);
+    take(&mut other, 1_000 - 256);
+}
+
+#[test]
+fn a_long_purge_delivers_none_of_its_messages() {
+    let broker = Broker::start();
+    broker.done("declare queue jobs");
+    fill(&broker, 200_000, |_| "queue:jobs".into());
+    let mut client = broker.client();
+    client.lines("PURGE queue:jobs\nSUB queue:jobs").unwrap();
+    broker.client().publish("queue:jobs", b"new").unwrap();
+    assert_eq!(client.message().unwrap().body, b"new");
+}

@@ -20,6 +20,8 @@ use crate::wal::segment::{FIRST_BATCH_AT, Segment, SegmentHeader};
 #[derive(Debug, Default)]
 pub(crate) struct Cursor {
     segment: u64,
+    /// A rewritten segment has another generation, and its batches are at other offsets.
+    generation: u64,
     /// 0: before the header.
     offset: u64,
     /// What the next batch has to have as `prev`, where it is known.
@@ -37,8 +39,9 @@ pub(crate) fn scrub(
         let Some(end) = segment.sealed_at().filter(|_| segment.id >= cursor.segment) else {
             continue;
         };
-        if segment.id > cursor.segment {
-            *cursor = Cursor { segment: segment.id, ..Cursor::default() };
+        if (segment.id, segment.generation) != (cursor.segment, cursor.generation) {
+            *cursor =
+                Cursor { segment: segment.id, generation: segment.generation, ..Cursor::default() };
         }
         let read = read(&segment, end, cursor, bytes, &mut scrubbed);
         if read.is_err() || cursor.offset >= end {

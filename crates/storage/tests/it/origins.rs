@@ -122,6 +122,15 @@ fn an_index_that_is_damaged_or_lost_costs_a_walk_and_is_written_again() {
 }
 
 #[test]
+fn a_scrub_starts_again_in_a_segment_that_was_rewritten() {
+    let wal = filled(&SimDisk::new(), 8, 10);
+    assert!(wal.scrub(1).unwrap().damaged.is_empty());
+    assert!(reclaim(&wal, &[2, 4, 6, 19, 34, 75]).unwrap().rewritten_segments > 0);
+    let rest = wal.scrub(u64::MAX).unwrap();
+    assert!(rest.wrapped && rest.damaged.is_empty(), "{:?}", rest.damaged);
+}
+
+#[test]
 fn a_rotten_body_moves_and_stays_rotten() {
     let disk = SimDisk::new();
     let wal = filled(&disk, 8, 10);

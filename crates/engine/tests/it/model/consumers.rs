@@ -204,6 +204,8 @@ impl Rig {
             self.check_active(id, queue);
         }
         assert!(!self.oracle.queues[&queue].policies.paused, "{queue:?} is paused");
+        let mut purges = self.oracle.workers.values().filter(|it| it.queue == queue);
+        assert!(purges.all(|it| it.is_over || it.is_unsure), "{queue:?} is being purged");
         self.hand_over(session, (queue, auto, deadline_ms), Holder::Subscription(id), delivery);
     }
 
@@ -266,7 +268,7 @@ impl Rig {
     fn check_nobody_waits(&self) {
         let waiting = self.shelf.waiting();
         for (id, held) in &self.oracle.subscriptions {
-            if waiting.contains(&held.queue) {
+            if waiting.contains(&held.queue) || self.may_be_purging(held.queue) {
                 continue;
             }
             let Some(queue) = self.oracle.queues.get(&held.queue) else { continue };
@@ -318,7 +320,8 @@ impl Rig {
                 self.count("claims", 1);
             }
             Err(Refusal::NothingWaiting) => {
-                assert!(!is_foreign && (next.is_none() || self.oracle.queues[&id].policies.paused));
+                let is_stopped = self.oracle.queues[&id].policies.paused || self.may_be_purging(id);
+                assert!(!is_foreign && (next.is_none() || is_stopped));
             }
             Err(refusal) => assert!(is_foreign && refusal == Refusal::QueueExclusive, "{refusal}"),
         }

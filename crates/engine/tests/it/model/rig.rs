@@ -298,7 +298,8 @@ impl Rig {
             };
             let is_dead = |m: &Message| queue.cause_of_death(m).is_some();
             let mut all = queue.messages.values();
-            if queue.policies.paused || !all.all(|m| is_plain(m) && !is_dead(m)) {
+            let is_purging = self.oracle.workers.values().any(|it| it.queue == *id);
+            if queue.policies.paused || is_purging || !all.all(|m| is_plain(m) && !is_dead(m)) {
                 continue;
             }
             effects.clear();

@@ -52,6 +52,10 @@ impl Rig {
         }
     }
 
+    pub(crate) fn may_be_purging(&self, queue: QueueId) -> bool {
+        self.oracle.workers.values().any(|it| it.queue == queue && !it.is_over)
+    }
+
     pub(crate) fn work(&mut self, steps: u8) {
         for _ in 0..steps {
             self.expire_all();
