@@ -280,6 +280,7 @@ impl Pipeline {
     /// See [`Store::free_cache`](crate::Store::free_cache).
     pub fn free_cache(&self) {
         self.shared.tail.write().unwrap_or_else(PoisonError::into_inner).evict(0, drop);
+        self.shared.spares().shrink();
     }
 
     /// Commits, seals and joins; a pipeline that was never started is only marked as closed.

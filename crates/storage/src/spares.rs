@@ -89,7 +89,7 @@ impl Spares {
         small
     }
 
-    /// Frees all but the smallest buffers, once the log is idle.
+    /// Frees all but the smallest buffers.
     pub(crate) fn shrink(&mut self) {
         self.batches.retain(|spare| spare.buffer_bytes() <= COMPACT_BYTES_MAX);
     }

@@ -65,8 +65,8 @@ impl Default for Options {
             usize::try_from(default_or_part(default as u64, part)).unwrap_or(default)
         };
         Self {
-            cache_bytes_max: size(CACHE_BYTES_MAX, 8),
-            in_flight_bytes_max: size(IN_FLIGHT_BYTES_MAX, 16),
+            cache_bytes_max: size(CACHE_BYTES_MAX, 32),
+            in_flight_bytes_max: size(IN_FLIGHT_BYTES_MAX, 64),
             outboxes_bytes_max: size(OUTBOXES_BYTES_MAX, 8),
             transient_bytes_max: size(TRANSIENT_BYTES_MAX, 2),
             chunk_bytes_max: default_or_part(CHUNK_BYTES_MAX, 8),

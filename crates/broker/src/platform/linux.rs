@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
+use courant_storage::platform::{STACK_BYTES, thread_count};
 use rustix::time::ClockId;
 
 /// The mount point of the cgroup file system.
 const GROUPS: &str = "/sys/fs/cgroup";
 
-/// The size of a thread's stack.
-const STACK_BYTES: u64 = 2 << 20;
+/// The stack of a thread that the broker did not start.
+const DEFAULT_STACK_BYTES: u64 = 2 << 20;
 
 pub(crate) const BOOT_CLOCK: ClockId = ClockId::Boottime;
 
@@ -31,18 +32,19 @@ pub(crate) fn resident_bytes() -> Option<u64> {
 
 pub(crate) fn limited_bytes() -> Option<(u64, u64)> {
     let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
-    limited(&limits, &std::fs::read_to_string("/proc/self/status").ok()?)
+    limited(&limits, &std::fs::read_to_string("/proc/self/status").ok()?, thread_count() as u64)
 }
 
 /// `ulimit -d` counts writable mappings, including whole stacks, but not the program's code.
 /// `ulimit -v` also counts all other mappings, which the heap therefore cannot use. Of the heap,
 /// only the pages in use count here, because the allocator reuses the rest of its mappings.
-fn limited(limits: &str, status: &str) -> Option<(u64, u64)> {
+fn limited(limits: &str, status: &str, own_threads: u64) -> Option<(u64, u64)> {
     let others = kib(status, "VmSize:")?.saturating_sub(kib(status, "VmData:")?);
     let address_space = number(limits, "Max address space").map(|it| it.saturating_sub(others));
     let limit = number(limits, "Max data size").into_iter().chain(address_space).min()?;
     let heap = kib(status, "RssAnon:")? + kib(status, "VmSwap:").unwrap_or(0);
-    Some((heap + number(status, "Threads:")? * STACK_BYTES, limit))
+    let other_threads = number(status, "Threads:")?.saturating_sub(own_threads);
+    Some((heap + own_threads * STACK_BYTES as u64 + other_threads * DEFAULT_STACK_BYTES, limit))
 }
 
 fn machine_bytes() -> u64 {
@@ -105,11 +107,11 @@ mod tests {
         let status = "VmSize:\t1048576 kB\nVmData:\t262144 kB\nRssAnon:\t10240 kB\nThreads:\t15\n";
         let with = |data: &str, address_space: &str| {
             let limits = format!("Max data size {data} bytes\nMax address space {address_space}\n");
-            limited(&limits, status).map(|(used, limit)| (used >> 20, limit >> 20))
+            limited(&limits, status, 8).map(|(used, limit)| (used >> 20, limit >> 20))
         };
         assert_eq!(with("unlimited", "unlimited"), None);
-        assert_eq!(with("536870912", "unlimited"), Some((40, 512)));
-        assert_eq!(with("536870912", "1073741824"), Some((40, 256)));
+        assert_eq!(with("536870912", "unlimited"), Some((28, 512)));
+        assert_eq!(with("536870912", "1073741824"), Some((28, 256)));
     }
 
     /// Below a root of its own, files with what is in them.

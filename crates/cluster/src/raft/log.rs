@@ -29,9 +29,11 @@ use std::time::Duration;
 
 const SEGMENT_BYTES: u64 = 32 << 20;
 const FILL_AHEAD_BYTES_MIN: u64 = 2 << 20;
-/// The WAL's own cache, for all shards together.
-const WAL_CACHE_BYTES: usize = 1 << 20;
-/// The batches of the most recent entries take this multiple of the WAL's cache.
+/// The memory for the batches of the most recent entries of all shards, and for unwritten ones.
+const MEMORY_BYTES: u64 = 16 << 20;
+/// Each takes at most this part of a node's memory limit.
+const MEMORY_SHARES: u64 = 32;
+/// The recent entries take this multiple of the WAL's own cache.
 const CACHE_FACTOR: usize = 16;
 /// The size at which one read of entries stops.
 const READ_BYTES: usize = 512 << 10;
@@ -105,11 +107,14 @@ impl RaftLog {
     /// Returns the options of the log's WAL on a node with this number of shards.
     pub(crate) fn options(shards: u16) -> WalOptions {
         let part = |bytes, least| part_of(bytes, shards, least);
+        let bytes = courant::memory::default_or_part(MEMORY_BYTES, MEMORY_SHARES);
+        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         WalOptions {
             segment_bytes: part(SEGMENT_BYTES, SEGMENT_BYTES_MIN),
             reserve_bytes: part(RESERVE_BYTES, RESERVE_BYTES_MIN),
             fill_ahead_bytes: part(FILL_AHEAD_BYTES, FILL_AHEAD_BYTES_MIN),
-            cache_bytes_max: WAL_CACHE_BYTES / usize::from(shards),
+            cache_bytes_max: bytes / CACHE_FACTOR / usize::from(shards),
+            in_flight_bytes_max: bytes,
             ..WalOptions::default()
         }
     }

@@ -11,10 +11,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const STACK_BYTES: usize = 256 << 10;
 /// This selects the smallest arenas, which fragment least.
 const ARENA_KIB: c_long = 32 << 10;
-/// Free pages are kept for a second, which adds about 25 MiB to a busy broker. One with less memory
-/// than this keeps them only briefly, at the cost of more page faults.
+/// Free pages are kept for a second, which adds up to 40 MiB to a busy broker. One with less memory
+/// than this returns them at once, at the cost of more page faults.
 const SMALL_BYTES: u64 = 1 << 30;
-const SMALL_PURGE_DELAY_MS: c_long = 100;
 
 /// Sets the options of the allocator, and starts the thread that returns freed memory.
 pub(crate) fn start() -> std::io::Result<()> {
@@ -24,7 +23,7 @@ pub(crate) fn start() -> std::io::Result<()> {
     // Otherwise, the delay is four times as long for arenas.
     set_default("ARENA_PURGE_MULT", mi_option_arena_purge_mult, 1);
     if courant::memory::available_bytes() < SMALL_BYTES {
-        set_default("PURGE_DELAY", mi_option_purge_delay, SMALL_PURGE_DELAY_MS);
+        set_default("PURGE_DELAY", mi_option_purge_delay, 0);
     }
     let thread = std::thread::Builder::new().name("courant-memory".into());
     thread.stack_size(STACK_BYTES).spawn(return_freed_memory).map(drop)

@@ -15,6 +15,7 @@ pub use host::{Host, Task, host};
 pub use hosted::{Condvar, JoinHandle, Thread, current, park_timeout, set_host, spawn};
 #[cfg(not(feature = "testing"))]
 pub use threads::{Condvar, JoinHandle, Thread, current, park_timeout, spawn};
+pub use threads::{STACK_BYTES, thread_count};
 
 use std::sync::{LockResult, Mutex, MutexGuard, TryLockError};
 use std::time::{Duration, Instant};

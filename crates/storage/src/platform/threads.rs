@@ -1,11 +1,23 @@
 //! The threads and condition variables of the operating system.
 
 use std::io;
-use std::sync::{LockResult, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, LockResult, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 #[cfg_attr(feature = "testing", expect(unreachable_pub, reason = "`hosted.rs` wraps them"))]
 pub use std::thread::{JoinHandle, Thread, current, park_timeout};
+
+/// The stack of each thread from `spawn`. A cluster node has more than 20 of them, and
+/// `ulimit -d` counts their whole stacks.
+pub const STACK_BYTES: usize = 512 << 10;
+
+/// Each running thread from `spawn` holds a clone.
+static RUNNING: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
+
+/// Returns the number of running threads from `spawn`.
+pub fn thread_count() -> usize {
+    Arc::strong_count(&RUNNING) - 1
+}
 
 /// Starts a named thread.
 #[cfg_attr(feature = "testing", expect(unreachable_pub, reason = "`hosted.rs` wraps it"))]
@@ -15,7 +27,11 @@ pub fn spawn<T: Send + 'static>(
 ) -> io::Result<JoinHandle<T>> {
     // With a box, the code that starts a thread is not compiled again for each closure.
     let run: Box<dyn FnOnce() -> T + Send> = Box::new(run);
-    std::thread::Builder::new().name(name.to_owned()).spawn(run)
+    let running = Arc::clone(&RUNNING);
+    std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(move || {
+        let _running = running;
+        run()
+    })
 }
 
 /// A condition variable.
