@@ -256,9 +256,11 @@ impl Lease {
         u32::try_from(self.0 >> Self::SLOT_BITS & Self::MASK).unwrap_or(u32::MAX)
     }
 
-    /// Returns how far its generation is past another one. Generations wrap around.
+    /// Returns how far its generation is past another one, or 0 if it is behind. Generations wrap
+    /// around.
     pub(crate) fn generations_since(self, earlier: u32) -> u32 {
-        self.generation().wrapping_sub(earlier) % (1 << Self::SLOT_BITS)
+        let distance = self.generation().wrapping_sub(earlier) % (1 << Self::SLOT_BITS);
+        if distance < 1 << (Self::SLOT_BITS - 1) { distance } else { 0 }
     }
 
     pub(crate) fn slot(self) -> u32 {

@@ -159,7 +159,7 @@ impl Pipeline {
             seal_at: None,
             sync_time: Duration::ZERO,
         };
-        *thread = Some(platform::spawn("log", || log.run()).map_err(|error| {
+        *thread = Some(platform::spawn(platform::LOG_THREAD, || log.run()).map_err(|error| {
             self.shared.intake().phase = Phase::Opened;
             StartError::Thread(error)
         })?);

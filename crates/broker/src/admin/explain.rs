@@ -196,6 +196,10 @@ impl ShardSession {
             let sentence = "No messages are delivered because the queue is paused.";
             return Some(Finding::new(sentence, format!("courant resume {place}")));
         }
+        if self.is_purging(name) {
+            let sentence = "No messages are delivered until the purge of the queue has ended.";
+            return Some(Finding::new(sentence, format!("courant show {place}")));
+        }
         if counts.ready == 0 && counts.delayed > 0 {
             let now_ms = self.now_ms();
             let waiting = self.look(name).await;
@@ -238,7 +242,7 @@ impl ShardSession {
              only after that consumer disconnects."
         } else if consumers.iter().all(|consumer| consumer.is_stalled) {
             "The consumers are not reading from their connections."
-        } else if let Some(sentence) = self.explain_memory_limit(name) {
+        } else if let Some(sentence) = self.explain_memory_limit(name, &consumers) {
             return Some(Finding::new(sentence, states));
         } else {
             let waiting = self.look(name).await;
@@ -249,10 +253,19 @@ impl ShardSession {
         Some(Finding::new(sentence, format!("courant ls consumers {place}")))
     }
 
-    /// Returns a sentence if the queue has no memory for another delivery or ordering key.
-    fn explain_memory_limit(&self, name: &str) -> Option<String> {
+    fn is_purging(&self, name: &str) -> bool {
         let engine = &self.shard.lock().engine;
-        if engine.is_at_lease_limit() {
+        engine.queue_of(self.id, Operation::Inspect, name).is_ok_and(|id| engine.is_purging(id))
+    }
+
+    /// Returns a sentence if the queue has no memory for another delivery or ordering key.
+    fn explain_memory_limit(&self, name: &str, consumers: &[SubscriptionReport]) -> Option<String> {
+        let engine = &self.shard.lock().engine;
+        let is_limited = |consumer: &SubscriptionReport| match &consumer.listening {
+            Listening::Queue(it) => !consumer.is_busy() && engine.is_at_lease_limit(it.open),
+            Listening::Live(..) => false,
+        };
+        if consumers.iter().any(is_limited) {
             let sentence = "Consumers get fewer messages than their prefetch allows, because the \
                 broker has no memory for more unacked ones. Lower the prefetch of those that hold \
                 many, or raise limits.memory_max_bytes.";

@@ -8,7 +8,7 @@ use rustix::time::ClockId;
 /// The mount point of the cgroup file system.
 const GROUPS: &str = "/sys/fs/cgroup";
 
-/// The stack of a thread that the broker did not start.
+/// The stack of every other thread.
 const DEFAULT_STACK_BYTES: u64 = 2 << 20;
 
 pub(crate) const BOOT_CLOCK: ClockId = ClockId::Boottime;
@@ -38,13 +38,13 @@ pub(crate) fn limited_bytes() -> Option<(u64, u64)> {
 /// `ulimit -d` counts writable mappings, including whole stacks, but not the program's code.
 /// `ulimit -v` also counts all other mappings, which the heap therefore cannot use. Of the heap,
 /// only the pages in use count here, because the allocator reuses the rest of its mappings.
-fn limited(limits: &str, status: &str, own_threads: u64) -> Option<(u64, u64)> {
+fn limited(limits: &str, status: &str, small_threads: u64) -> Option<(u64, u64)> {
     let others = kib(status, "VmSize:")?.saturating_sub(kib(status, "VmData:")?);
     let address_space = number(limits, "Max address space").map(|it| it.saturating_sub(others));
     let limit = number(limits, "Max data size").into_iter().chain(address_space).min()?;
     let heap = kib(status, "RssAnon:")? + kib(status, "VmSwap:").unwrap_or(0);
-    let other_threads = number(status, "Threads:")?.saturating_sub(own_threads);
-    Some((heap + own_threads * STACK_BYTES as u64 + other_threads * DEFAULT_STACK_BYTES, limit))
+    let other_threads = number(status, "Threads:")?.saturating_sub(small_threads);
+    Some((heap + small_threads * STACK_BYTES as u64 + other_threads * DEFAULT_STACK_BYTES, limit))
 }
 
 fn machine_bytes() -> u64 {

@@ -270,7 +270,9 @@ impl Engine {
             return Err(Refusal::TooManyDeliveries);
         }
         let held = volatile.subscriptions.get_mut(id.0).ok_or(Refusal::NoSuchSubscription)?;
-        if held.credit.messages >= CREDIT_MAX {
+        let has_no_memory =
+            settling == Settling::Manual && volatile.leases.allowance(held.credit.messages) == 0;
+        if held.credit.messages >= CREDIT_MAX || has_no_memory {
             return Err(Refusal::TooManyDeliveries);
         }
         let is_draining = volatile.drain == Drain::Paused

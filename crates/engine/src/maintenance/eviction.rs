@@ -6,7 +6,6 @@
 //! next entries, and all such entries share a part of the budget.
 
 use crate::engine::Engine;
-use crate::id::SubscriptionId;
 use crate::name::QueueId;
 use crate::queue::chunk::Chunk;
 use crate::queue::chunk::residency::PagingMode;
@@ -14,6 +13,7 @@ use crate::queue::delays::unrecorded_retries;
 use crate::queue::usage::IndexUsage;
 use crate::queue::{Need, Queue};
 use crate::state::queues::Queues;
+use crate::state::volatile::VolatileState;
 use std::cmp::Reverse;
 
 /// The entries that chunks keep take up to this part of the budget, once for timers and once for
@@ -77,19 +77,18 @@ impl Engine {
 
     /// Limits the memory for unacked deliveries, and frees what earlier ones have left unused.
     pub fn limit_leases(&mut self, bytes_max: u64) {
-        let leases = &mut self.volatile.leases;
+        let VolatileState { leases, subscriptions, .. } = &mut self.volatile;
         let count = LEASES_MIN.max(bytes_max / LEASE_BYTES);
         leases.shared_max = usize::try_from(count).unwrap_or(usize::MAX);
         leases.shrink();
-        if leases.take_relief() {
-            let all = self.volatile.subscriptions.iter().map(|(key, _)| SubscriptionId(key));
-            all.collect::<Vec<_>>().into_iter().for_each(|id| self.offer_turn(id));
+        for id in leases.take_relieved(|id| subscriptions.get(id.0).is_some()) {
+            self.offer_turn(id);
         }
     }
 
-    /// Returns true if there is no memory for more unacked deliveries.
-    pub fn is_at_lease_limit(&self) -> bool {
-        self.volatile.leases.is_at_limit()
+    /// Returns true if there is no memory for another delivery to a consumer that has this many.
+    pub fn is_at_lease_limit(&self, unacked: u32) -> bool {
+        self.volatile.leases.allowance(unacked) == 0
     }
 
     /// Shares the memory for ordering keys among the queues that use any. `key_bytes_max` is for

@@ -104,11 +104,15 @@ impl Engine {
         };
         match *record {
             Record::Settled { queue, ranges, .. } => {
-                ranges.iter().for_each(|range| want(queue, *range, true));
+                for range in ranges {
+                    want(queue, *range, true);
+                }
             }
             Record::Acked { each } => each.iter().for_each(|(id, seq)| want(id, (seq, seq), true)),
             Record::Returned { queue, messages, .. } => {
-                messages.iter().for_each(|back| want(queue, (back.seq, back.seq), false));
+                for back in messages {
+                    want(queue, (back.seq, back.seq), false);
+                }
             }
             Record::Published { origin: Some(from), .. } => {
                 want(from.queue, (from.seq, from.seq), true);

@@ -92,7 +92,7 @@ impl Scene {
         // All messages of a key have the same delay, so they keep their order.
         let delay_ms = if key == 0 { delay_ms } else { key % 2 * 250 };
         let not_before_ms = if delay_ms > 0 { self.now_ms + delay_ms } else { 0 };
-        let conditions = Conditions { key, not_before_ms, ..Conditions::default() };
+        let conditions = Conditions { not_before_ms, key, ..Conditions::default() };
         let (exchange, targets) = (ExchangeId::DEFAULT, Targets::new(&[0; 4]).unwrap());
         self.commit(&Record::Published {
             seq,
@@ -226,7 +226,7 @@ proptest! {
             match step {
                 0..=1 => (0..salt % 200).for_each(|nth| {
                     let dice = mix(salt + nth);
-                    let key = if dice % 5 == 0 { 0 } else { dice % keys };
+                    let key = if dice.is_multiple_of(5) { 0 } else { dice % keys };
                     scene.publish(key, dice % 3 * (dice % 999));
                 }),
                 2..=6 => scene.settle(|seq| match mix(seq ^ salt) % 5 {

@@ -9,6 +9,7 @@ use crate::limits::LEASES_MAX;
 use crate::name::QueueId;
 use crate::queue::Taken;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 const NIL: u32 = u32::MAX;
 /// The table keeps at least this many slots when it shrinks.
@@ -51,8 +52,8 @@ pub(crate) struct Leases {
     /// Beyond this many, a subscription gets only [`OWN_LEASES`].
     #[default(usize::MAX)]
     pub(crate) shared_max: usize,
-    /// Whether a subscription has lost its turn because of that.
-    has_refused: bool,
+    /// The subscriptions that have lost their turns because of that.
+    refused: BTreeSet<SubscriptionId>,
     term: u64,
     slots: Vec<Open>,
     /// Slots to use again, with their next generation: who opens one need not read it.
@@ -107,25 +108,30 @@ impl Leases {
         self.free.shrink_to_fit();
     }
 
-    /// Returns how many more a subscription may get that has some already.
+    /// Returns how many more deliveries a subscription with `own` unacked ones may get.
     #[inline]
-    pub(crate) fn allowance(&mut self, own: u32) -> u32 {
+    pub(crate) fn allowance(&self, own: u32) -> u32 {
         let shared = self.shared_max.saturating_sub(self.open_count());
-        let allowed = u32::try_from(shared).unwrap_or(u32::MAX).max(OWN_LEASES.saturating_sub(own));
-        if allowed == 0 {
-            self.has_refused = true;
+        u32::try_from(shared).unwrap_or(u32::MAX).max(OWN_LEASES.saturating_sub(own))
+    }
+
+    /// Notes that a subscription has lost its turn because it had no allowance.
+    #[cold]
+    pub(crate) fn refuse(&mut self, id: SubscriptionId) {
+        self.refused.insert(id);
+    }
+
+    /// Returns the refused subscriptions once they can continue, and forgets those that have ended.
+    pub(crate) fn take_relieved(
+        &mut self,
+        exists: impl Fn(&SubscriptionId) -> bool,
+    ) -> BTreeSet<SubscriptionId> {
+        self.refused.retain(exists);
+        if self.open_count() < self.shared_max {
+            std::mem::take(&mut self.refused)
+        } else {
+            BTreeSet::new()
         }
-        allowed
-    }
-
-    /// Returns true if the shared limit is reached.
-    pub(crate) fn is_at_limit(&self) -> bool {
-        self.open_count() >= self.shared_max
-    }
-
-    /// Returns true once if subscriptions have lost their turns and can continue.
-    pub(crate) fn take_relief(&mut self) -> bool {
-        !self.is_at_limit() && std::mem::take(&mut self.has_refused)
     }
 
     /// How many more may be opened.
@@ -278,12 +284,33 @@ mod tests {
         let (mut leases, mut list) = (Leases::default(), OpenList::default());
         let old = open_many(&mut leases, &mut list, 10 * KEPT_SLOTS);
         let (last, others) = old.split_last().unwrap();
-        others.iter().for_each(|lease| assert!(leases.close(&mut list, *lease).is_some()));
+        assert!(others.iter().all(|lease| leases.close(&mut list, *lease).is_some()));
         leases.shrink();
         open_many(&mut leases, &mut list, 10);
         assert!(leases.close(&mut list, *last).is_some());
         leases.shrink();
         assert_eq!((leases.slots.len(), leases.open_count()), (KEPT_SLOTS, 10));
+        open_many(&mut leases, &mut list, 10 * KEPT_SLOTS);
+        assert!(old.iter().all(|lease| leases.at(*lease).is_none()));
+    }
+
+    #[test]
+    fn a_second_shrink_does_not_reuse_the_generations_that_the_first_removed() {
+        let (mut leases, mut list) = (Leases::default(), OpenList::default());
+        let first = open_many(&mut leases, &mut list, 10 * KEPT_SLOTS);
+        let (low, high) = first.split_at(5 * KEPT_SLOTS);
+        let mut old = high.to_vec();
+        for _ in 0..3 {
+            let open = old.split_off(old.len() - high.len());
+            assert!(open.iter().all(|lease| leases.close(&mut list, *lease).is_some()));
+            old.extend(open.into_iter().chain(open_many(&mut leases, &mut list, high.len())));
+        }
+        let (last, others) = low.split_last().unwrap();
+        old.iter().chain(others).for_each(|lease| _ = leases.close(&mut list, *lease));
+        leases.shrink();
+        assert!(leases.close(&mut list, *last).is_some());
+        leases.shrink();
+        assert_eq!(leases.slots.len(), KEPT_SLOTS);
         open_many(&mut leases, &mut list, 10 * KEPT_SLOTS);
         assert!(old.iter().all(|lease| leases.at(*lease).is_none()));
     }

@@ -436,7 +436,9 @@ impl Queue {
             }
             unsorted.extend((place.chunk.delay.at_ms == 0).then_some(place.number));
         }
-        unsorted.into_iter().for_each(|number| self.find_delayed(number));
+        for number in unsorted {
+            self.find_delayed(number);
+        }
         self.needs(Need::Timer);
     }
 

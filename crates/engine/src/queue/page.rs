@@ -182,8 +182,8 @@ fn take_history(bytes: &[u8]) -> Option<Vec<Item>> {
     let mut items = Vec::with_capacity(each.len());
     for bytes in each.clone() {
         let ([head, due, reasons @ ..], _) = bytes.as_chunks::<8>() else { return None };
-        let [a, b, c, d, e, f, g, h] = *head;
-        let (deliveries, failed) = (u16::from_le_bytes([e, f]), u16::from_le_bytes([g, h]));
+        let [delta @ .., a, b, c, d] = *head;
+        let (deliveries, failed) = (u16::from_le_bytes([a, b]), u16::from_le_bytes([c, d]));
         let past = Past {
             attempts: Attempts { deliveries, failed },
             not_before_ms: u64::from_le_bytes(*due),
@@ -191,7 +191,7 @@ fn take_history(bytes: &[u8]) -> Option<Vec<Item>> {
                 reasons.get(nth).map_or(0, |it| u64::from_le_bytes(*it))
             }),
         };
-        items.push(Item { delta: u32::from_le_bytes([a, b, c, d]), saved: Saved::Yes, past });
+        items.push(Item { delta: u32::from_le_bytes(delta), saved: Saved::Yes, past });
     }
     let is_rising = items.is_sorted_by(|one, other| one.delta < other.delta);
     (is_rising && each.remainder().is_empty()).then_some(items)

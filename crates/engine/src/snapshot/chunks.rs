@@ -193,7 +193,9 @@ impl ChunkWriter {
         if flags != 0 {
             put_bits(out, &retained, live.rows.len());
         }
-        origin.into_iter().for_each(|origin| put_u32(out, origin.0));
+        if let Some(origin) = origin {
+            put_u32(out, origin.0);
+        }
     }
 
     fn put_paged(&self, place: &Place, page: &PageRef, has_unrecorded: bool, out: &mut Vec<u8>) {
@@ -229,7 +231,9 @@ impl ChunkWriter {
             put_sum(out, sums.retained);
             put_states(out, &place.chunk, &StateSet::RETAINED);
         }
-        origin.into_iter().for_each(|origin| put_u32(out, origin.0));
+        if let Some(origin) = origin {
+            put_u32(out, origin.0);
+        }
         if has_waits {
             put_waits(&place.chunk, page, has_unrecorded, out);
         }

@@ -207,7 +207,9 @@ fn take_queue(
     if !past.is_sorted_by(|one, other| one.0 < other.0) {
         return Err(input.bad("invalid order of returned messages"));
     }
-    past.into_iter().for_each(|(seq, past)| add_past(&mut chunks, seq, past));
+    for (seq, past) in past {
+        add_past(&mut chunks, seq, past);
+    }
     let mut queue = Queue::new(id, namespace, name, policies);
     queue.stored = Stored { chunks, suspect_below };
     Ok(queue)

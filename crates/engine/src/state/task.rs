@@ -2,8 +2,8 @@
 //!
 //! A worker starts and ends with a record (`WorkerBegun`, `WorkerEnded`), so one that a crash
 //! interrupts resumes after the restart. In each step, it removes a limited number of the ready
-//! messages below its sequence number, oldest first. Messages that are delivered in the meantime
-//! are not removed. A worker for a transient queue has no records and ends with the queue.
+//! messages below its sequence number, oldest first. The queue delivers nothing in the
+//! meantime. A worker for a transient queue has no records and ends with the queue.
 //!
 //! Deleting a long queue removes its transient messages immediately. Their bodies are also freed
 //! here in steps, after the workers have run.

@@ -634,6 +634,19 @@ fn a_purge_takes_what_was_ready_in_steps_and_goes_on_after_a_restart() {
 }
 
 #[test]
+fn a_short_purge_does_not_wait_behind_a_long_one() {
+    let mut bench = Bench::new();
+    let queues = [("long", 3_000), ("short", 3)].map(|(name, count)| {
+        let queue = bench.declare(name, QueueOptions { durable: false, ..QueueOptions::default() });
+        (0..count).for_each(|_| _ = bench.send(name, 1).unwrap());
+        bench.engine.admit_purge(bench.me, name).unwrap();
+        queue
+    });
+    assert!(bench.engine.work(0, &mut bench.effects));
+    assert_eq!(queues.map(|queue| bench.engine.is_purging(queue)), [true, false]);
+}
+
+#[test]
 fn a_purge_of_a_transient_queue_has_no_record() {
     let mut bench = Bench::new();
     let options = QueueOptions { durable: false, ..QueueOptions::default() };

@@ -151,3 +151,14 @@ fn a_long_purge_delivers_none_of_its_messages() {
     broker.client().publish("queue:jobs", b"new").unwrap();
     assert_eq!(client.message().unwrap().body, b"new");
 }
+
+/// The broker's threads have small stacks, and this pattern is compiled recursively.
+#[test]
+fn a_policy_with_a_long_chain_of_subroutines_is_applied_and_restored() {
+    let groups = (2..=200).fold(String::new(), |all, next| format!(r"{all}(a\g<{next}>)"));
+    let mut broker = Broker::start();
+    let policy = format!("DECLARE policy:deep pattern:(?(DEFINE){groups}(a))x max_length:7");
+    broker.client().lines(&format!("DECLARE queue:x\n{policy}")).unwrap();
+    broker.kill();
+    assert!(broker.done("show queue:x").contains("deep"));
+}

@@ -13,6 +13,7 @@ mod threads;
 pub use host::{Host, Task, host};
 #[cfg(feature = "testing")]
 pub use hosted::{Condvar, JoinHandle, Thread, current, park_timeout, set_host, spawn};
+pub(crate) use threads::LOG_THREAD;
 #[cfg(not(feature = "testing"))]
 pub use threads::{Condvar, JoinHandle, Thread, current, park_timeout, spawn};
 pub use threads::{STACK_BYTES, thread_count};

@@ -7,14 +7,18 @@ use std::time::Duration;
 #[cfg_attr(feature = "testing", expect(unreachable_pub, reason = "`hosted.rs` wraps them"))]
 pub use std::thread::{JoinHandle, Thread, current, park_timeout};
 
-/// The stack of each thread from `spawn`. A cluster node has more than 20 of them, and
-/// `ulimit -d` counts their whole stacks.
+/// The stack of the threads from `spawn`, except that of the log. A cluster node has more than 20
+/// of them, and `ulimit -d` counts their whole stacks.
 pub const STACK_BYTES: usize = 512 << 10;
 
-/// Each running thread from `spawn` holds a clone.
+/// The thread that applies records. It keeps the default stack, because compiling the pattern of a
+/// policy can take more than 1 MiB.
+pub(crate) const LOG_THREAD: &str = "log";
+
+/// Each running thread with a small stack holds a clone.
 static RUNNING: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
 
-/// Returns the number of running threads from `spawn`.
+/// Returns the number of running threads whose stack has [`STACK_BYTES`].
 pub fn thread_count() -> usize {
     Arc::strong_count(&RUNNING) - 1
 }
@@ -27,10 +31,15 @@ pub fn spawn<T: Send + 'static>(
 ) -> io::Result<JoinHandle<T>> {
     // With a box, the code that starts a thread is not compiled again for each closure.
     let run: Box<dyn FnOnce() -> T + Send> = Box::new(run);
+    let builder = std::thread::Builder::new().name(name.to_owned());
+    if name == LOG_THREAD {
+        return builder.spawn(run);
+    }
     let running = Arc::clone(&RUNNING);
-    std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(move || {
-        let _running = running;
-        run()
+    builder.stack_size(STACK_BYTES).spawn(move || {
+        let result = run();
+        drop(running);
+        result
     })
 }
 

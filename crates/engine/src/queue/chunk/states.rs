@@ -314,9 +314,9 @@ mod tests {
         ) {
             let (mut states, mut model) = (States::default(), [State::Ready; CHUNK_ENTRIES]);
             for (start, count, state) in runs {
-                for index in start..CHUNK_ENTRIES.min(start + count) {
-                    model[index] = State::from_bits(state);
-                    states.set(index, model[index]);
+                for (index, expected) in model.iter_mut().enumerate().skip(start).take(count) {
+                    *expected = State::from_bits(state);
+                    states.set(index, *expected);
                 }
                 if count % 3 == 0 {
                     states.pack();

@@ -63,6 +63,7 @@ impl Message {
 }
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about a queue")]
 pub(crate) struct Queue {
     pub(crate) id: QueueId,
     pub(crate) namespace: NamespaceId,
