@@ -186,19 +186,8 @@ impl ShardSession {
     ) -> Option<Finding> {
         let (counts, place) = (&queue.counts, self.typed("queue", name));
         let states = self.if_readable(name, format!("courant peek {place} --verbose"));
-        if let Some(policy) = self.source_of(name, "paused").filter(|_| queue.policies.paused) {
-            let sentence = format!(
-                "No messages are delivered because the policy {policy:?} pauses the queue."
-            );
-            return Some(Finding::new(sentence, format!("courant show {place}")));
-        }
-        if queue.policies.paused {
-            let sentence = "No messages are delivered because the queue is paused.";
-            return Some(Finding::new(sentence, format!("courant resume {place}")));
-        }
-        if self.is_purging(name) {
-            let sentence = "No messages are delivered until the purge of the queue has ended.";
-            return Some(Finding::new(sentence, format!("courant show {place}")));
+        if let Some(finding) = self.explain_stop(name, queue) {
+            return Some(finding);
         }
         if counts.ready == 0 && counts.delayed > 0 {
             let now_ms = self.now_ms();
@@ -253,9 +242,23 @@ impl ShardSession {
         Some(Finding::new(sentence, format!("courant ls consumers {place}")))
     }
 
-    fn is_purging(&self, name: &str) -> bool {
+    /// Returns a finding if the queue is paused or is being purged.
+    fn explain_stop(&self, name: &str, queue: &ListedQueue) -> Option<Finding> {
+        let place = self.typed("queue", name);
+        if let Some(policy) = self.source_of(name, "paused").filter(|_| queue.policies.paused) {
+            let sentence = format!(
+                "No messages are delivered because the policy {policy:?} pauses the queue."
+            );
+            return Some(Finding::new(sentence, format!("courant show {place}")));
+        }
+        if queue.policies.paused {
+            let sentence = "No messages are delivered because the queue is paused.";
+            return Some(Finding::new(sentence, format!("courant resume {place}")));
+        }
         let engine = &self.shard.lock().engine;
-        engine.queue_of(self.id, Operation::Inspect, name).is_ok_and(|id| engine.is_purging(id))
+        let id = engine.queue_of(self.id, Operation::Inspect, name).ok()?;
+        let sentence = "No messages are delivered until the purge of the queue has ended.";
+        engine.is_purging(id).then(|| Finding::new(sentence, format!("courant show {place}")))
     }
 
     /// Returns a sentence if the queue has no memory for another delivery or ordering key.
@@ -286,7 +289,20 @@ impl ShardSession {
         let sampled = self.current_row(name)?.queue;
         let (left, discarded) = (sampled.counts.left, sampled.failures.discarded);
         let causes = [Cause::MaxAttempts, Cause::Rejected, Cause::Expired, Cause::Overflow];
-        let dead = causes.map(|it| left.of(it)).iter().sum::<u64>().saturating_sub(discarded);
+        let unmoved = {
+            let engine = &self.shard.lock().engine;
+            engine.unmoved_dead_letters(engine.queue_of(self.id, Operation::Inspect, name)?)
+        };
+        let dead = causes.map(|it| left.of(it)).iter().sum::<u64>();
+        let dead = dead.saturating_sub(discarded + unmoved);
+        if unmoved > 0 {
+            let sentence = format!(
+                "The queue still holds {}, which its counts do not include. Dead letters move \
+                 when their destination has capacity.",
+                plural(unmoved, "dead letter", "dead letters")
+            );
+            all.push(Finding::new(sentence, format!("courant show {place}")));
+        }
         let since_start = |verb, count| {
             let messages = plural(count, "message", "messages");
             format!("Since the broker started, the queue has {verb} {messages}")

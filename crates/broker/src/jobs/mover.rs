@@ -28,6 +28,9 @@ use std::time::Duration;
 
 /// The longest sleep while there is nothing to move.
 const IDLE: Duration = Duration::from_millis(500);
+/// The sleep while dead letters from before the last start are being found. Until then, they count
+/// as ready.
+const CATCHING_UP: Duration = Duration::from_millis(2);
 /// The interval at which the warnings about a queue repeat.
 const WARN_EVERY: Duration = Duration::from_mins(1);
 
@@ -77,7 +80,8 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
             }
         }
         let is_crossing = crossing.as_ref().is_some_and(Crossing::is_busy);
-        pause = if is_behind || is_crossing || !waiting.is_empty() { PAUSE } else { IDLE };
+        let rest = if is_crossing || !waiting.is_empty() { PAUSE } else { IDLE };
+        pause = if is_behind { CATCHING_UP } else { rest };
     }
 }
 
@@ -90,8 +94,12 @@ impl Shard {
 
     fn take_dead(&self, waiting: &Waiting, crossing: Option<&Crossing>) -> Vec<Leaving> {
         let Ok(mut state) = self.lock_intact() else { return Vec::new() };
-        let waits = |queue| waiting.is_full(queue) || crossing.is_some_and(|it| it.is_full(queue));
-        if state.is_closing { Vec::new() } else { state.engine.take_dead_except(&waits) }
+        let limit = self.share_of(self.alarms.memory_max_bytes());
+        let room = |queue| match crossing {
+            Some(crossing) if crossing.is_full(queue) => 0,
+            _ => waiting.room(queue, limit),
+        };
+        if state.is_closing { Vec::new() } else { state.engine.take_dead_within(&room) }
     }
 
     /// Moves a dead letter, or a due message of a delayed exchange. The error is the group in which

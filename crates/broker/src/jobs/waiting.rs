@@ -12,6 +12,11 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
 /// A queue keeps its further dead letters while this many of its groups are paused.
 const GROUPS_MAX: usize = 4096;
+/// The waiting messages can take this part of the memory limit, and at least [`MEMORY_BYTES_MIN`].
+const MEMORY_SHARES: u64 = 32;
+const MEMORY_BYTES_MIN: u64 = 4 << 20;
+/// Beyond that, a queue can have this many, so that a full destination stops no other queue.
+const OWN_MESSAGES: usize = 16;
 
 /// The messages that must stay in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +38,8 @@ pub(super) struct Waiting {
     paused: HashMap<QueueId, Paused>,
     /// The size of each queue's waiting messages.
     bytes: HashMap<QueueId, u64>,
+    /// The memory of all lists.
+    memory_bytes: u64,
 }
 
 impl Waiting {
@@ -40,8 +47,17 @@ impl Waiting {
         self.paused.is_empty()
     }
 
-    pub(super) fn is_full(&self, queue: QueueId) -> bool {
-        self.paused.get(&queue).is_some_and(|paused| paused.len() >= GROUPS_MAX)
+    /// Returns how many more messages of a queue can be offered. The queue keeps the others.
+    pub(super) fn room(&self, queue: QueueId, memory_limit: u64) -> usize {
+        let paused = self.paused.get(&queue);
+        if paused.is_some_and(|paused| paused.len() >= GROUPS_MAX) {
+            return 0;
+        }
+        if self.memory_bytes < MEMORY_BYTES_MIN.max(memory_limit / MEMORY_SHARES) {
+            return usize::MAX;
+        }
+        let lists = paused.into_iter().flat_map(Paused::values).take(OWN_MESSAGES);
+        OWN_MESSAGES.saturating_sub(lists.map(VecDeque::len).sum())
     }
 
     /// Moves a message, or adds it to the group that is returned.
@@ -51,6 +67,7 @@ impl Waiting {
             paused => attempt(&mut leaving, paused.unwrap_or(&Paused::new())).err()?,
         };
         *self.bytes.entry(leaving.queue).or_default() += u64::from(leaving.size);
+        self.memory_bytes += leaving.memory_bytes() as u64;
         self.paused.entry(leaving.queue).or_default().entry(group).or_default().push_back(leaving);
         Some(group)
     }
@@ -61,6 +78,7 @@ impl Waiting {
             for (group, mut rest) in paused {
                 while let Some(first) = rest.pop_front() {
                     self.bytes.entry(queue).and_modify(|it| *it -= u64::from(first.size));
+                    self.memory_bytes -= first.memory_bytes() as u64;
                     if self.offer(first, attempt) == Some(group) {
                         // The rest can be long, so it is not copied.
                         let list = self.paused.entry(queue).or_default().entry(group).or_default();
@@ -92,5 +110,33 @@ impl Waiting {
         }
         self.bytes.retain(|queue, _| loads.get(queue).is_some_and(|(count, _)| *count > 0));
         loads
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use courant_engine::{Attempts, Cause};
+
+    #[test]
+    fn a_full_destination_takes_limited_memory_and_leaves_room_for_other_queues() {
+        let (blocked, other, mut waiting) = (QueueId(1), QueueId(2), Waiting::default());
+        let letter = Leaving {
+            queue: blocked,
+            seq: 1,
+            size: 1,
+            cause: Cause::Rejected,
+            attempts: Attempts::default(),
+            text: Some("x".repeat(1 << 10).into()),
+            note: 0,
+            is_unroutable: false,
+        };
+        for _ in 0..4 << 10 {
+            waiting.offer(letter.clone(), &mut |_, _| Err(Group::Route(0)));
+        }
+        assert_eq!((waiting.room(blocked, 0), waiting.room(other, 0)), (0, OWN_MESSAGES));
+        assert_eq!(waiting.room(blocked, 1 << 30), usize::MAX);
+        waiting.retry(&mut |_, _| Ok(()));
+        assert_eq!((waiting.memory_bytes, waiting.room(blocked, 0)), (0, usize::MAX));
     }
 }

@@ -63,26 +63,33 @@ impl Engine {
 
     /// Gives dead letters to be moved, a step's worth at most.
     pub fn take_dead(&mut self) -> Vec<Leaving> {
-        self.take_dead_except(&|_| false)
+        self.take_dead_within(&|_| usize::MAX)
     }
 
-    /// Like [`Self::take_dead`], but the queues that `waits` selects keep their dead letters.
-    pub fn take_dead_except(&mut self, waits: &dyn Fn(QueueId) -> bool) -> Vec<Leaving> {
-        let (mut left, mut found, mut waiting) = (STEP_MESSAGES_MAX, Vec::new(), Vec::new());
-        while left > 0
-            && let Some(id) = self.queues.lists.dead.pop_front()
-        {
-            if waits(id) {
-                waiting.push(id);
-                continue;
+    /// Like [`Self::take_dead`], but takes no more from a queue than `room` returns for it.
+    pub fn take_dead_within(&mut self, room: &dyn Fn(QueueId) -> usize) -> Vec<Leaving> {
+        let mut found = Vec::new();
+        // A queue that has more is filed again, behind these.
+        for _ in 0..self.queues.lists.dead.len() {
+            let left = STEP_MESSAGES_MAX - found.len();
+            let Some(id) = self.queues.lists.dead.pop_front_if(|_| left > 0) else { break };
+            match room(id).min(left) {
+                0 => self.queues.lists.dead.push_back(id),
+                count_max => {
+                    self.queues.edit(id, |queue| {
+                        queue.filed &= !(Need::Mover as u8);
+                        queue.take_dead(count_max, &mut found);
+                    });
+                }
             }
-            self.queues.edit(id, |queue| {
-                queue.filed &= !(Need::Mover as u8);
-                queue.take_dead(&mut left, &mut found);
-            });
         }
-        self.queues.lists.dead.extend(waiting);
         found
+    }
+
+    /// Returns the number of dead letters that are still in a queue. It can lack those that are
+    /// being moved right now.
+    pub fn unmoved_dead_letters(&self, id: QueueId) -> u64 {
+        self.queues.get(id).map_or(0, |queue| queue.dead.len() + queue.dead.waiting)
     }
 
     /// The name of a queue and its policies; `None` if it is gone.

@@ -13,7 +13,6 @@ use crate::queue::delays::unrecorded_retries;
 use crate::queue::usage::IndexUsage;
 use crate::queue::{Need, Queue};
 use crate::state::queues::Queues;
-use crate::state::volatile::VolatileState;
 use std::cmp::Reverse;
 
 /// The entries that chunks keep take up to this part of the budget, once for timers and once for
@@ -76,12 +75,13 @@ impl Engine {
     }
 
     /// Limits the memory for unacked deliveries, and frees what earlier ones have left unused.
+    /// Subscriptions that the limit has stopped get another turn.
     pub fn limit_leases(&mut self, bytes_max: u64) {
-        let VolatileState { leases, subscriptions, .. } = &mut self.volatile;
+        let leases = &mut self.volatile.leases;
         let count = LEASES_MIN.max(bytes_max / LEASE_BYTES);
         leases.shared_max = usize::try_from(count).unwrap_or(usize::MAX);
         leases.shrink();
-        for id in leases.take_relieved(|id| subscriptions.get(id.0).is_some()) {
+        for id in std::mem::take(&mut leases.refused) {
             self.offer_turn(id);
         }
     }

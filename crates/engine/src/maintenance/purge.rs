@@ -57,29 +57,25 @@ impl Engine {
             || !self.volatile.remains.is_empty()
     }
 
-    /// Does a step of each worker. Says whether there may be more to do at once; if not, there may
+    /// Does a step of the workers. Says whether there may be more to do at once; if not, there may
     /// be once what is in [`Effects::wanted`] was installed, or settles were written.
     pub fn work(&mut self, now_ms: u64, effects: &mut Effects) -> bool {
         let Self { queues, volatile, .. } = self;
-        let (mut left, mut gone, mut is_cut) = (STEP_MESSAGES_MAX, Vec::new(), false);
+        let (mut left, mut gone) = (STEP_MESSAGES_MAX, Vec::new());
+        let mut running: Vec<_> = volatile.workers.iter_mut().filter(|it| !it.1.is_over).collect();
         // Each queue waits for its purge, so a short one must not wait behind a long one.
-        let running = volatile.workers.values().filter(|worker| !worker.is_over).count();
-        let share = STEP_MESSAGES_MAX.div_ceil(running.max(1));
-        for (id, worker) in volatile.workers.iter_mut().filter(|(_, worker)| !worker.is_over) {
+        running.sort_unstable_by_key(|(id, worker)| (worker.done, **id));
+        for (id, worker) in running {
             if left == 0 {
                 break;
             }
-            let given = share.min(left);
-            let mut own = given;
             let done = queues.edit(worker.task.queue, |queue| {
-                let (done, is_over) = queue.purge((worker.task.below, now_ms), &mut own, effects);
+                let (done, is_over) = queue.purge((worker.task.below, now_ms), &mut left, effects);
                 if is_over {
                     queue.needs(Need::Turn);
                 }
                 (done, is_over)
             });
-            left -= given - own;
-            is_cut |= own == 0;
             let (done, is_over) = done.unwrap_or((0, true));
             worker.done += done;
             worker.is_over = is_over;
@@ -94,7 +90,7 @@ impl Engine {
                 volatile.workers.remove(&id);
             }
         }
-        is_cut || free_remains(&mut volatile.remains, left, effects)
+        left == 0 || free_remains(&mut volatile.remains, left, effects)
     }
 
     /// Every worker and how far it has come.

@@ -1,7 +1,8 @@
 //! The dead letters that are still in their queue, until the mover takes them.
 //!
-//! The first [`LISTED_MAX`] are listed in the order of their deaths. Later ones are *parked*: they
-//! only get a state, so their entries can leave memory. They follow in the order of the queue.
+//! The first ones are listed in the order of their deaths, within limits for the queue and for all
+//! queues together. Later ones are *parked*: they only get a state, so their entries can leave
+//! memory. They follow in the order of the queue.
 
 use super::chunk::states::{State, StateSet};
 use super::chunks::{Entry, Next, Position};
@@ -11,14 +12,23 @@ use crate::delivery::Cause;
 use crate::effect::Effects;
 use crate::limits::CHUNK_ENTRIES;
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 const LISTED_MAX: usize = 2 * CHUNK_ENTRIES;
+/// While the lists of all queues take this much memory, each lists only [`LISTED_MIN`].
+const SHARED_BYTES_MAX: usize = 4 << 20;
+const LISTED_MIN: usize = 32;
 /// The interval at which parked messages are checked while a page or a record is on its way.
 const RETRY_MS: u64 = 50;
 
 #[derive(Debug, Default)]
 pub(crate) struct DeadLetterList {
-    pub(super) listed: VecDeque<Leaving>,
+    listed: VecDeque<Leaving>,
+    /// The memory of the listed letters of all queues.
+    shared_bytes: Arc<AtomicUsize>,
+    /// The number of letters that the mover has taken, and that wait for their destination.
+    pub(crate) waiting: u64,
     parked: u64,
     /// No message is parked before this position.
     parked_from: Position,
@@ -28,18 +38,63 @@ pub(crate) struct DeadLetterList {
 }
 
 impl DeadLetterList {
-    pub(super) fn len(&self) -> u64 {
+    /// Joins the lists of the other queues. Must be called while the list is empty.
+    pub(crate) fn share(&mut self, shared_bytes: &Arc<AtomicUsize>) {
+        self.shared_bytes = Arc::clone(shared_bytes);
+    }
+
+    pub(crate) fn len(&self) -> u64 {
         self.listed.len() as u64 + self.parked
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.listed.len() >= LISTED_MAX
+        self.listed.len() >= self.listed_max()
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.listed.capacity() * size_of::<Leaving>()
+    }
+
+    fn listed_max(&self) -> usize {
+        let has_room = self.shared_bytes.load(Ordering::Relaxed) < SHARED_BYTES_MAX;
+        if has_room { LISTED_MAX } else { LISTED_MIN }
+    }
+
+    pub(super) fn push(&mut self, leaving: Leaving) {
+        self.shared_bytes.fetch_add(leaving.memory_bytes(), Ordering::Relaxed);
+        self.listed.push_back(leaving);
+    }
+
+    /// Removes the newest listed letter, if it has this number.
+    pub(super) fn pop_if_newest(&mut self, seq: u64) -> Option<Leaving> {
+        let newest = self.listed.pop_back_if(|newest| newest.seq == seq)?;
+        self.shared_bytes.fetch_sub(newest.memory_bytes(), Ordering::Relaxed);
+        Some(newest)
+    }
+
+    fn drain(&mut self, count: usize) -> impl Iterator<Item = Leaving> {
+        let bytes = self.listed.iter().take(count).map(Leaving::memory_bytes).sum();
+        self.shared_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.listed.drain(..count)
     }
 
     /// Returns when more parked messages can be listed.
     pub(super) fn next_ms(&self) -> u64 {
-        let has_room = self.listed.len() < LISTED_MAX / 2;
+        let has_room = self.listed.len() < self.listed_max() / 2;
         if self.parked > 0 && has_room { self.retry_ms } else { NEVER }
+    }
+}
+
+impl Drop for DeadLetterList {
+    fn drop(&mut self) {
+        drop(self.drain(self.listed.len()));
+    }
+}
+
+impl Leaving {
+    /// Returns the memory that it takes in a list.
+    pub fn memory_bytes(&self) -> usize {
+        size_of::<Self>() + self.text.as_deref().map_or(0, str::len)
     }
 }
 
@@ -56,18 +111,16 @@ impl Queue {
             }
             self.stored.chunks.set_state(entry.position, State::Dead);
         } else {
-            self.dead.listed.push_back(self.leaving(entry, cause));
+            self.dead.push(self.leaving(entry, cause));
             self.needs(Need::Mover);
         }
     }
 
-    /// Gives the dead letters that nobody moves yet, as many as are `left`.
-    pub(crate) fn take_dead(&mut self, left: &mut usize, found: &mut Vec<Leaving>) {
-        let count = self.dead.listed.len().min(*left);
-        found.extend(self.dead.listed.drain(..count));
-        *left -= count;
+    /// Gives the dead letters that nobody moves yet, up to `count_max`.
+    pub(crate) fn take_dead(&mut self, count_max: usize, found: &mut Vec<Leaving>) {
+        found.extend(self.dead.drain(self.dead.listed.len().min(count_max)));
         if self.dead.listed.is_empty() {
-            self.dead.listed.shrink_to(64);
+            self.dead.listed.shrink_to(LISTED_MIN);
         } else {
             self.needs(Need::Mover);
         }
@@ -96,7 +149,7 @@ impl Queue {
             self.stored.chunks.set_state(entry.position, State::Held);
             let leaving = self.leaving(&entry, self.cause_of_parked(&entry));
             let dead = &mut self.dead;
-            dead.listed.push_back(leaving);
+            dead.push(leaving);
             (dead.parked, dead.parked_from) = (dead.parked - 1, entry.position.after());
             self.needs(Need::Mover);
         }

@@ -14,7 +14,8 @@ use std::collections::BTreeSet;
 const NIL: u32 = u32::MAX;
 /// The table keeps at least this many slots when it shrinks.
 const KEPT_SLOTS: usize = 4_096;
-/// Each subscription can have this many deliveries, so that others cannot starve it.
+/// At the shared limit, a subscription can still have this many deliveries, so that others cannot
+/// starve it. Once those exceed the limit by half, it can have one.
 const OWN_LEASES: u32 = 256;
 
 /// One open delivery.
@@ -53,7 +54,7 @@ pub(crate) struct Leases {
     #[default(usize::MAX)]
     pub(crate) shared_max: usize,
     /// The subscriptions that have lost their turns because of that.
-    refused: BTreeSet<SubscriptionId>,
+    pub(crate) refused: BTreeSet<SubscriptionId>,
     term: u64,
     slots: Vec<Open>,
     /// Slots to use again, with their next generation: who opens one need not read it.
@@ -111,27 +112,25 @@ impl Leases {
     /// Returns how many more deliveries a subscription with `own` unacked ones may get.
     #[inline]
     pub(crate) fn allowance(&self, own: u32) -> u32 {
-        let shared = self.shared_max.saturating_sub(self.open_count());
-        u32::try_from(shared).unwrap_or(u32::MAX).max(OWN_LEASES.saturating_sub(own))
+        let open = self.open_count();
+        let shared = u32::try_from(self.shared_max.saturating_sub(open)).unwrap_or(u32::MAX);
+        let has_reserve = open.saturating_sub(self.shared_max) < self.shared_max / 2;
+        shared.max(if has_reserve { OWN_LEASES } else { 1 }.saturating_sub(own))
     }
 
-    /// Notes that a subscription has lost its turn because it had no allowance.
-    #[cold]
-    pub(crate) fn refuse(&mut self, id: SubscriptionId) {
-        self.refused.insert(id);
-    }
-
-    /// Returns the refused subscriptions once they can continue, and forgets those that have ended.
-    pub(crate) fn take_relieved(
-        &mut self,
-        exists: impl Fn(&SubscriptionId) -> bool,
-    ) -> BTreeSet<SubscriptionId> {
-        self.refused.retain(exists);
-        if self.open_count() < self.shared_max {
-            std::mem::take(&mut self.refused)
-        } else {
-            BTreeSet::new()
+    /// Returns the allowance for a turn, and remembers a subscription that has none.
+    #[inline]
+    pub(crate) fn allow_turn(&mut self, id: SubscriptionId, own: u32) -> u32 {
+        let allowed = self.allowance(own);
+        if allowed == 0 {
+            self.refuse(id);
         }
+        allowed
+    }
+
+    #[cold]
+    fn refuse(&mut self, id: SubscriptionId) {
+        self.refused.insert(id);
     }
 
     /// How many more may be opened.
@@ -292,6 +291,17 @@ mod tests {
         assert_eq!((leases.slots.len(), leases.open_count()), (KEPT_SLOTS, 10));
         open_many(&mut leases, &mut list, 10 * KEPT_SLOTS);
         assert!(old.iter().all(|lease| leases.at(*lease).is_none()));
+    }
+
+    #[test]
+    fn many_subscriptions_exceed_the_shared_limit_by_half_and_then_get_one_each() {
+        let mut leases = Leases { shared_max: 1_024, ..Leases::default() };
+        let given = [(); 6].map(|()| {
+            let count = leases.allowance(0) as usize;
+            open_many(&mut leases, &mut OpenList::default(), count).len()
+        });
+        assert_eq!(given, [1_024, 256, 256, 1, 1, 1]);
+        assert_eq!(leases.allowance(1), 0);
     }
 
     #[test]

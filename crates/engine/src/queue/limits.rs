@@ -181,7 +181,7 @@ impl Queue {
             && let Some(taken) = self.next(now_ms, effects)
         {
             let entry = taken.entry();
-            self.dead.listed.push_back(self.leaving(&entry, Cause::Moved));
+            self.dead.push(self.leaving(&entry, Cause::Moved));
             self.begin_leaving(&entry);
             self.needs(Need::Mover);
             *left -= 1;

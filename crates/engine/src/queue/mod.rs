@@ -201,7 +201,7 @@ pub(crate) struct Queue {
     settled: Vec<(Position, u64, Cause)>,
     /// The same of those that came back, with what their consumers said.
     came_back: Vec<(ReturnCause, Option<Box<str>>, u64)>,
-    dead: DeadLetterList,
+    pub(crate) dead: DeadLetterList,
     /// Before that nothing is free.
     pub(crate) oldest: Position,
     delays: Timers,

@@ -5,7 +5,7 @@ use super::chunk::history::Past;
 use super::chunk::states::{State, StateSet};
 use super::chunks::{Entry, Position};
 use super::stored::Fate;
-use super::{DeadLetters, Need, Queue, Taken, Unrecorded};
+use super::{DeadLetters, Leaving, Need, Queue, Taken, Unrecorded};
 use crate::delivery::{Attempts, Cause, ReturnCause};
 use crate::effect::Dropped;
 use crate::effect::Effects;
@@ -122,9 +122,9 @@ impl Queue {
         (cause, attempts): (Cause, Attempts),
         (why, text): (ReturnCause, &str),
     ) {
-        if let Some(last) = self.dead.listed.back_mut().filter(|last| last.seq == seq) {
-            last.attempts = attempts;
-            last.text = (!text.is_empty()).then(|| text.into());
+        if let Some(listed) = self.dead.pop_if_newest(seq) {
+            let text = (!text.is_empty()).then(|| text.into());
+            self.dead.push(Leaving { attempts, text, ..listed });
         } else if self.stored.chunks.state(position) != State::Dead {
             return;
         }

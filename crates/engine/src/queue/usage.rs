@@ -1,9 +1,9 @@
 //! The memory of a queue's index.
 
+use super::Queue;
 use super::chunk::Chunk;
 use super::chunk::residency::PagingMode;
 use super::chunks::{ChunkCell, Place};
-use super::{Leaving, Queue};
 use std::sync::Arc;
 
 /// About the memory of one message's past in a map.
@@ -48,7 +48,7 @@ impl Queue {
             + self.ready.heap_bytes()
             + self.delays.heap_bytes()
             + self.deadlines.heap_bytes()
-            + self.dead.listed.capacity() * size_of::<Leaving>()
+            + self.dead.heap_bytes()
             + self.unrecorded.len() * UNRECORDED_BYTES;
         for (slot, place) in places.iter().enumerate() {
             let chunk = &*place.chunk;

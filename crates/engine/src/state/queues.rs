@@ -9,6 +9,8 @@ use crate::queue::{Need, Queue};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 /// The queues, by number.
 #[derive(Debug, Default)]
@@ -17,6 +19,8 @@ pub(crate) struct Queues {
     pub(crate) all: HashMap<QueueId, Box<Queue>, FixedState>,
     pub(crate) lists: Lists,
     pub(crate) shared: SharedChunks,
+    /// The memory of the listed dead letters.
+    dead_letter_bytes: Arc<AtomicUsize>,
     /// The sum of the queues' last measurements.
     pub(crate) usage: IndexUsage,
     /// The number of installed pages.
@@ -147,6 +151,7 @@ impl Queues {
 
     /// Adds a queue.
     pub(crate) fn insert(&mut self, mut queue: Queue) {
+        queue.dead.share(&self.dead_letter_bytes);
         self.lists.file(&mut queue);
         self.all.insert(queue.id, Box::new(queue));
     }

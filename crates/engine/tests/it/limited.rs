@@ -372,6 +372,35 @@ fn a_message_leaves_after_so_many_attempts() {
 }
 
 #[test]
+fn all_queues_share_the_memory_for_dead_letters_that_wait() {
+    const QUEUES: u64 = 20;
+    const LETTERS: u64 = 8_000;
+    let mut bench = Bench::new();
+    let options = QueueOptions {
+        max_length: Some(1),
+        max_attempts: Some(1),
+        overflow: Overflow::DropOldest,
+        ..QueueOptions::default()
+    };
+    for number in 0..QUEUES {
+        let name = format!("q{number}");
+        let queue = bench.declare(&name, options);
+        (0..=LETTERS).for_each(|_| _ = bench.send(&name, 1).unwrap());
+        while bench.engine.drop_overflow(0, &mut bench.effects) {}
+        assert_eq!(bench.engine.unmoved_dead_letters(queue), LETTERS);
+    }
+    let mut take_listed = || {
+        let steps = std::iter::repeat_with(|| bench.engine.take_dead().len() as u64);
+        let count = steps.take_while(|count| *count > 0).sum::<u64>();
+        bench.engine.expire(0, &mut bench.effects);
+        count
+    };
+    let first = take_listed();
+    assert!(first < QUEUES * LETTERS / 2, "{first} were listed");
+    assert_eq!(first + (0..20).map(|_| take_listed()).sum::<u64>(), QUEUES * LETTERS);
+}
+
+#[test]
 fn dead_letters_that_a_crash_left_are_moved_oldest_first() {
     let mut bench = Bench::new();
     let options = QueueOptions { max_attempts: Some(1), ..QueueOptions::default() };
@@ -642,7 +671,7 @@ fn a_short_purge_does_not_wait_behind_a_long_one() {
         bench.engine.admit_purge(bench.me, name).unwrap();
         queue
     });
-    assert!(bench.engine.work(0, &mut bench.effects));
+    assert!((0..2).all(|_| bench.engine.work(0, &mut bench.effects)));
     assert_eq!(queues.map(|queue| bench.engine.is_purging(queue)), [true, false]);
 }
 

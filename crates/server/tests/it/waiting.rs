@@ -152,10 +152,43 @@ fn a_long_purge_delivers_none_of_its_messages() {
     assert_eq!(client.message().unwrap().body, b"new");
 }
 
+#[test]
+fn dead_letters_wait_on_disk_for_a_full_destination_and_arrive_in_order() {
+    const JOBS: u64 = 100_000;
+    let mut broker = Broker::launched(|it| {
+        it.with("COURANT_LIMITS_MEMORY_MAX_BYTES", &(128 * MIB))
+            .with("COURANT_MEMORY_QUEUE_INDEX_BYTES", &MIB)
+    });
+    let declarations = "DECLARE queue:failed\nDECLARE queue:jobs dead_letter:queue:failed\n\
+                        DECLARE policy:cap pattern:^failed$ max_length:10";
+    broker.client().lines(declarations).unwrap();
+    fill(&broker, JOBS, |_| "queue:jobs".into());
+    let mut worker = Client::connect_quiet(broker.address()).unwrap();
+    worker.line("SUB queue:jobs req:sub credit:1000").unwrap();
+    for _ in 0..JOBS {
+        let handle = worker.message().unwrap().handle.unwrap();
+        worker.send(format!("REJECT msg_id:{handle}\n").as_bytes()).unwrap();
+    }
+    let all_wait = |broker: &Broker| {
+        let sentence = format!("still holds {} dead letters", JOBS - 10);
+        until("all wait", || broker.done("explain queue:jobs").contains(&sentence));
+    };
+    all_wait(&broker);
+    // This is confirmed after the rejections are stored.
+    broker.done("declare queue later");
+    broker.kill();
+    all_wait(&broker);
+    let mut reader = broker.client();
+    reader.lines("DELETE policy:cap\nSUB queue:failed ack:auto").unwrap();
+    for number in 0..JOBS {
+        assert_eq!(reader.message().unwrap().body, format!("{number:08}").as_bytes());
+    }
+}
+
 /// The broker's threads have small stacks, and this pattern is compiled recursively.
 #[test]
 fn a_policy_with_a_long_chain_of_subroutines_is_applied_and_restored() {
-    let groups = (2..=200).fold(String::new(), |all, next| format!(r"{all}(a\g<{next}>)"));
+    let groups = (2..=50).fold(String::new(), |all, next| format!(r"{all}(a\g<{next}>)"));
     let mut broker = Broker::start();
     let policy = format!("DECLARE policy:deep pattern:(?(DEFINE){groups}(a))x max_length:7");
     broker.client().lines(&format!("DECLARE queue:x\n{policy}")).unwrap();

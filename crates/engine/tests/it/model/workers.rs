@@ -84,7 +84,8 @@ impl Rig {
     fn follow_work(&mut self, before: &BTreeMap<WorkerId, u64>) -> usize {
         let after = self.done();
         let mut left = STEP_MESSAGES_MAX;
-        let all: Vec<_> = self.oracle.workers.keys().copied().collect();
+        let mut all: Vec<_> = self.oracle.workers.keys().copied().collect();
+        all.sort_by_key(|id| before.get(id));
         for id in all {
             let worker = self.oracle.workers[&id];
             if worker.is_over || left == 0 {
