@@ -264,8 +264,9 @@ impl ShardSession {
     /// Returns a sentence if the queue has no memory for another delivery or ordering key.
     fn explain_memory_limit(&self, name: &str, consumers: &[SubscriptionReport]) -> Option<String> {
         let engine = &self.shard.lock().engine;
+        let id = engine.queue_of(self.id, Operation::Inspect, name).ok()?;
         let is_limited = |consumer: &SubscriptionReport| match &consumer.listening {
-            Listening::Queue(it) => !consumer.is_busy() && engine.is_at_lease_limit(it.open),
+            Listening::Queue(it) => !consumer.is_busy() && engine.is_at_lease_limit(id, it.open),
             Listening::Live(..) => false,
         };
         if consumers.iter().any(is_limited) {
@@ -274,8 +275,7 @@ impl ShardSession {
                 many, or raise limits.memory_max_bytes.";
             return Some(sentence.to_owned());
         }
-        let keys =
-            engine.keys_at_limit(engine.queue_of(self.id, Operation::Inspect, name).ok()?)?;
+        let keys = engine.keys_at_limit(id)?;
         Some(format!(
             "Deliveries wait because {keys} ordering keys have a message that is unacked or waits \
              for a retry, and there is no memory for more keys. Fix the failing consumers, or \

@@ -93,13 +93,16 @@ impl Shard {
     }
 
     fn take_dead(&self, waiting: &Waiting, crossing: Option<&Crossing>) -> Vec<Leaving> {
-        let Ok(mut state) = self.lock_intact() else { return Vec::new() };
         let limit = self.share_of(self.alarms.memory_max_bytes());
-        let room = |queue| match crossing {
-            Some(crossing) if crossing.is_full(queue) => 0,
-            _ => waiting.room(queue, limit),
-        };
-        if state.is_closing { Vec::new() } else { state.engine.take_dead_within(&room) }
+        let room = |queue| waiting.room(queue, crossing.map_or(0, |it| it.count(queue)), limit);
+        let taken = self.update(|state| {
+            if state.is_closing {
+                Vec::new()
+            } else {
+                state.engine.take_dead(&room, &mut state.effects)
+            }
+        });
+        taken.unwrap_or_default()
     }
 
     /// Moves a dead letter, or a due message of a delayed exchange. The error is the group in which

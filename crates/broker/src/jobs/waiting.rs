@@ -12,6 +12,10 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
 /// A queue keeps its further dead letters while this many of its groups are paused.
 const GROUPS_MAX: usize = 4096;
+/// It also keeps them while this many are on their way to other shards.
+const CROSSING_MAX: usize = 4096;
+/// About the additional memory of each of those.
+const CROSSING_BYTES: u64 = 200;
 /// The waiting messages can take this part of the memory limit, and at least [`MEMORY_BYTES_MIN`].
 const MEMORY_SHARES: u64 = 32;
 const MEMORY_BYTES_MIN: u64 = 4 << 20;
@@ -40,6 +44,8 @@ pub(super) struct Waiting {
     bytes: HashMap<QueueId, u64>,
     /// The memory of all lists.
     memory_bytes: u64,
+    /// The memory of the messages for other shards, at the last call of [`Self::loads`].
+    crossing_bytes: u64,
 }
 
 impl Waiting {
@@ -47,17 +53,19 @@ impl Waiting {
         self.paused.is_empty()
     }
 
-    /// Returns how many more messages of a queue can be offered. The queue keeps the others.
-    pub(super) fn room(&self, queue: QueueId, memory_limit: u64) -> usize {
+    /// Returns how many more messages of a queue can be offered, while `crossing` ones are on
+    /// their way to other shards. The queue keeps the others.
+    pub(super) fn room(&self, queue: QueueId, crossing: usize, memory_limit: u64) -> usize {
         let paused = self.paused.get(&queue);
-        if paused.is_some_and(|paused| paused.len() >= GROUPS_MAX) {
+        if crossing >= CROSSING_MAX || paused.is_some_and(|paused| paused.len() >= GROUPS_MAX) {
             return 0;
         }
-        if self.memory_bytes < MEMORY_BYTES_MIN.max(memory_limit / MEMORY_SHARES) {
+        let bytes_max = MEMORY_BYTES_MIN.max(memory_limit / MEMORY_SHARES);
+        if self.memory_bytes + self.crossing_bytes < bytes_max {
             return usize::MAX;
         }
         let lists = paused.into_iter().flat_map(Paused::values).take(OWN_MESSAGES);
-        OWN_MESSAGES.saturating_sub(lists.map(VecDeque::len).sum())
+        OWN_MESSAGES.saturating_sub(crossing + lists.map(VecDeque::len).sum::<usize>())
     }
 
     /// Moves a message, or adds it to the group that is returned.
@@ -102,7 +110,9 @@ impl Waiting {
             let groups = self.paused.get(queue).into_iter().flat_map(Paused::values);
             loads.insert(*queue, (groups.map(|it| it.len() as u64).sum(), *bytes));
         }
+        self.crossing_bytes = 0;
         for leaving in others {
+            self.crossing_bytes += CROSSING_BYTES + leaving.memory_bytes() as u64;
             self.bytes.entry(leaving.queue).or_default();
             let (count, bytes) = loads.entry(leaving.queue).or_default();
             *count += 1;
@@ -134,9 +144,11 @@ mod tests {
         for _ in 0..4 << 10 {
             waiting.offer(letter.clone(), &mut |_, _| Err(Group::Route(0)));
         }
-        assert_eq!((waiting.room(blocked, 0), waiting.room(other, 0)), (0, OWN_MESSAGES));
-        assert_eq!(waiting.room(blocked, 1 << 30), usize::MAX);
+        assert_eq!((waiting.room(blocked, 0, 0), waiting.room(other, 0, 0)), (0, OWN_MESSAGES));
+        assert_eq!(waiting.room(blocked, 0, 1 << 30), usize::MAX);
         waiting.retry(&mut |_, _| Ok(()));
-        assert_eq!((waiting.memory_bytes, waiting.room(blocked, 0)), (0, usize::MAX));
+        assert_eq!((waiting.memory_bytes, waiting.room(blocked, 0, 0)), (0, usize::MAX));
+        waiting.loads(std::iter::repeat_n(&letter, 4 << 10));
+        assert_eq!(waiting.room(other, 1, 0), OWN_MESSAGES - 1, "those for other shards count");
     }
 }

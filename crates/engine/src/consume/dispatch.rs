@@ -204,7 +204,7 @@ impl Hands<'_> {
     fn give_turn(&mut self, queue: &mut Queue, turn: Turn, effects: &mut Effects) -> bool {
         let (id, _) = turn;
         let Some(subscription) = self.subscriptions.get_mut(id.0) else { return false };
-        let allowed = self.leases.allow_turn(id, subscription.credit.messages);
+        let allowed = self.leases.allow_turn(id, subscription.credit.messages, queue.leased);
         let may_have = allowed > 0 && queue.may_serve(id) && !self.leases.is_full();
         let session = self.sessions.get_mut(subscription.session);
         let Some(session) = session.filter(|who| may_have && who.accepts(subscription)) else {

@@ -61,24 +61,26 @@ impl Engine {
         !self.queues.lists.dead.is_empty()
     }
 
-    /// Gives dead letters to be moved, a step's worth at most.
-    pub fn take_dead(&mut self) -> Vec<Leaving> {
-        self.take_dead_within(&|_| usize::MAX)
-    }
-
-    /// Like [`Self::take_dead`], but takes no more from a queue than `room` returns for it.
-    pub fn take_dead_within(&mut self, room: &dyn Fn(QueueId) -> usize) -> Vec<Leaving> {
+    /// Gives dead letters to be moved: a step's worth at most, and no more from a queue than `room`
+    /// returns for it.
+    pub fn take_dead(
+        &mut self,
+        room: &dyn Fn(QueueId) -> usize,
+        effects: &mut Effects,
+    ) -> Vec<Leaving> {
+        let (lists, now_ms) = (&mut self.queues.lists, self.volatile.now_ms);
+        lists.dead.extend(lists.dead_without_room.drain(..));
         let mut found = Vec::new();
         // A queue that has more is filed again, behind these.
         for _ in 0..self.queues.lists.dead.len() {
             let left = STEP_MESSAGES_MAX - found.len();
             let Some(id) = self.queues.lists.dead.pop_front_if(|_| left > 0) else { break };
             match room(id).min(left) {
-                0 => self.queues.lists.dead.push_back(id),
+                0 => self.queues.lists.dead_without_room.push(id),
                 count_max => {
                     self.queues.edit(id, |queue| {
                         queue.filed &= !(Need::Mover as u8);
-                        queue.take_dead(count_max, &mut found);
+                        queue.take_dead((count_max, now_ms), &mut found, effects);
                     });
                 }
             }
@@ -89,7 +91,7 @@ impl Engine {
     /// Returns the number of dead letters that are still in a queue. It can lack those that are
     /// being moved right now.
     pub fn unmoved_dead_letters(&self, id: QueueId) -> u64 {
-        self.queues.get(id).map_or(0, |queue| queue.dead.len() + queue.dead.waiting)
+        self.queues.get(id).map_or(0, |queue| queue.dead.len() + queue.dead.held_by_mover)
     }
 
     /// The name of a queue and its policies; `None` if it is gone.
@@ -243,7 +245,7 @@ impl Queue {
     fn take_unmoved(&mut self, number: u64, effects: &mut Effects) -> Option<usize> {
         let Some(place) = self.stored.chunks.place(number) else { return Some(0) };
         if place.chunk.is_cold() {
-            place.want(&mut effects.wanted);
+            place.want_once(&mut effects.wanted);
             return None;
         }
         let is_dead = |item: &&Item| self.cause_of_death(item.past.attempts.failed).is_some();

@@ -57,6 +57,11 @@ impl Engine {
         queue: QueueId,
         options: SubscribeOptions,
     ) -> Result<SubscriptionId, Refusal> {
+        // Its deliveries outlive the request, so the one that every subscription may have would
+        // add up without a limit.
+        if self.is_at_lease_limit(queue, 1) {
+            return Err(Refusal::TooManyDeliveries);
+        }
         let id = self.subscribe(session, queue, options)?;
         if let Some(subscription) = self.volatile.subscriptions.get_mut(id.0) {
             subscription.is_passing = true;
@@ -270,8 +275,8 @@ impl Engine {
             return Err(Refusal::TooManyDeliveries);
         }
         let held = volatile.subscriptions.get_mut(id.0).ok_or(Refusal::NoSuchSubscription)?;
-        let has_no_memory =
-            settling == Settling::Manual && volatile.leases.allowance(held.credit.messages) == 0;
+        let of_queue = self.queues.get(queue).map_or(0, |it| it.leased);
+        let has_no_memory = volatile.leases.allowance(held.credit.messages, of_queue) == 0;
         if held.credit.messages >= CREDIT_MAX || has_no_memory {
             return Err(Refusal::TooManyDeliveries);
         }

@@ -86,9 +86,11 @@ impl Engine {
         }
     }
 
-    /// Returns true if there is no memory for another delivery to a consumer that has this many.
-    pub fn is_at_lease_limit(&self, unacked: u32) -> bool {
-        self.volatile.leases.allowance(unacked) == 0
+    /// Returns true if there is no memory for another delivery to a consumer with `unacked` ones.
+    pub fn is_at_lease_limit(&self, id: QueueId, unacked: u32) -> bool {
+        self.queues
+            .get(id)
+            .is_some_and(|it| self.volatile.leases.allowance(unacked, it.leased) == 0)
     }
 
     /// Shares the memory for ordering keys among the queues that use any. `key_bytes_max` is for

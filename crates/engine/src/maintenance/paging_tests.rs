@@ -182,7 +182,7 @@ impl Scene {
             self.run();
             self.now_ms += 10_000;
             self.run();
-            let dead = self.leader.engine.take_dead();
+            let dead = self.leader.engine.take_dead(&|_| usize::MAX, &mut self.leader.effects);
             assert!(!dead.is_empty(), "{} dead letters are stuck", self.rejected.len());
             for leaving in dead {
                 assert!(

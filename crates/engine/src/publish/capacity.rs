@@ -65,7 +65,7 @@ impl Engine {
         let durable = &self.durable;
         self.queues.edit(id, |queue| {
             let is_waiting = count > 0;
-            queue.dead.waiting = count;
+            queue.dead.held_by_mover = count;
             let (count, bytes) = queue.with_untaken_dead_letters(count, bytes);
             queue.is_full_of_dead_letters = is_waiting
                 && durable.applied(queue, queue.own_settings()).operator_policy.is_some_and(|it| {

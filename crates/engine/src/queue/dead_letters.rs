@@ -28,7 +28,7 @@ pub(crate) struct DeadLetterList {
     /// The memory of the listed letters of all queues.
     shared_bytes: Arc<AtomicUsize>,
     /// The number of letters that the mover has taken, and that wait for their destination.
-    pub(crate) waiting: u64,
+    pub(crate) held_by_mover: u64,
     parked: u64,
     /// No message is parked before this position.
     parked_from: Position,
@@ -117,8 +117,14 @@ impl Queue {
     }
 
     /// Gives the dead letters that nobody moves yet, up to `count_max`.
-    pub(crate) fn take_dead(&mut self, count_max: usize, found: &mut Vec<Leaving>) {
+    pub(crate) fn take_dead(
+        &mut self,
+        (count_max, now_ms): (usize, u64),
+        found: &mut Vec<Leaving>,
+        effects: &mut Effects,
+    ) {
         found.extend(self.dead.drain(self.dead.listed.len().min(count_max)));
+        self.unpark_dead_letters(now_ms, effects);
         if self.dead.listed.is_empty() {
             self.dead.listed.shrink_to(LISTED_MIN);
         } else {

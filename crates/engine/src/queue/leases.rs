@@ -14,9 +14,9 @@ use std::collections::BTreeSet;
 const NIL: u32 = u32::MAX;
 /// The table keeps at least this many slots when it shrinks.
 const KEPT_SLOTS: usize = 4_096;
-/// At the shared limit, a subscription can still have this many deliveries, so that others cannot
-/// starve it. Once those exceed the limit by half, it can have one.
-const OWN_LEASES: u32 = 256;
+/// At the shared limit, a queue can still have this many deliveries, so that others cannot starve
+/// it. That ends once the limit is exceeded by half.
+const QUEUE_LEASES: u64 = 256;
 
 /// One open delivery.
 #[derive(Debug, Clone, Copy)]
@@ -50,7 +50,7 @@ pub(crate) struct OpenList {
 /// All open deliveries of a shard.
 #[derive(Debug, smart_default::SmartDefault)]
 pub(crate) struct Leases {
-    /// Beyond this many, a subscription gets only [`OWN_LEASES`].
+    /// Beyond this many, a subscription gets only one, or the rest of its [`QUEUE_LEASES`].
     #[default(usize::MAX)]
     pub(crate) shared_max: usize,
     /// The subscriptions that have lost their turns because of that.
@@ -109,19 +109,21 @@ impl Leases {
         self.free.shrink_to_fit();
     }
 
-    /// Returns how many more deliveries a subscription with `own` unacked ones may get.
+    /// Returns how many more deliveries a subscription may get, given its own unacked ones and
+    /// those of its queue.
     #[inline]
-    pub(crate) fn allowance(&self, own: u32) -> u32 {
+    pub(crate) fn allowance(&self, own: u32, of_queue: u64) -> u32 {
         let open = self.open_count();
-        let shared = u32::try_from(self.shared_max.saturating_sub(open)).unwrap_or(u32::MAX);
         let has_reserve = open.saturating_sub(self.shared_max) < self.shared_max / 2;
-        shared.max(if has_reserve { OWN_LEASES } else { 1 }.saturating_sub(own))
+        let reserve = if has_reserve { QUEUE_LEASES.saturating_sub(of_queue) } else { 0 };
+        let allowed = reserve.max(self.shared_max.saturating_sub(open) as u64);
+        u32::try_from(allowed).unwrap_or(u32::MAX).max(u32::from(own == 0))
     }
 
     /// Returns the allowance for a turn, and remembers a subscription that has none.
     #[inline]
-    pub(crate) fn allow_turn(&mut self, id: SubscriptionId, own: u32) -> u32 {
-        let allowed = self.allowance(own);
+    pub(crate) fn allow_turn(&mut self, id: SubscriptionId, own: u32, of_queue: u64) -> u32 {
+        let allowed = self.allowance(own, of_queue);
         if allowed == 0 {
             self.refuse(id);
         }
@@ -294,14 +296,14 @@ mod tests {
     }
 
     #[test]
-    fn many_subscriptions_exceed_the_shared_limit_by_half_and_then_get_one_each() {
+    fn many_queues_exceed_the_shared_limit_by_half_and_then_get_one_each() {
         let mut leases = Leases { shared_max: 1_024, ..Leases::default() };
         let given = [(); 6].map(|()| {
-            let count = leases.allowance(0) as usize;
+            let count = leases.allowance(0, 0) as usize;
             open_many(&mut leases, &mut OpenList::default(), count).len()
         });
         assert_eq!(given, [1_024, 256, 256, 1, 1, 1]);
-        assert_eq!(leases.allowance(1), 0);
+        assert_eq!(leases.allowance(1, 1), 0);
     }
 
     #[test]

@@ -42,6 +42,8 @@ pub(crate) struct Lists {
     pub(crate) timers: BTreeSet<(u64, QueueId)>,
     /// Those with dead letters.
     pub(crate) dead: VecDeque<QueueId>,
+    /// Those with dead letters for which the mover had no room. They do not wake it.
+    pub(crate) dead_without_room: Vec<QueueId>,
     /// Those whose memory has to be measured again.
     unmeasured: Vec<QueueId>,
     /// Those with entries that can leave memory.

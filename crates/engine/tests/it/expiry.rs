@@ -242,7 +242,9 @@ fn dead_letters_stay_in_order_while_their_chunks_are_loaded() {
             let bytes = &bench.pages[&page];
             bench.engine.install_page(page, bytes, &mut bench.effects).expect("the right page");
         }
-        dead.extend(bench.engine.take_dead().iter().map(|it| it.seq));
+        dead.extend(
+            bench.engine.take_dead(&|_| usize::MAX, &mut bench.effects).iter().map(|it| it.seq),
+        );
     }
     assert!(dead == sent, "{} dead letters, the first is {:?}", dead.len(), dead.first());
 }

@@ -2,9 +2,10 @@
 
 use courant_engine::{
     Admission, Attempts, Back, BindTo, Cause, Conditions, Effects, Engine, ExchangeKind,
-    ExchangeOptions, Handle, Lease, NEVER, NoRoom, Overflow, Policy, PolicyRule, PolicyValue,
-    Principal, Publish, QueueId, QueueOptions, QueuePolicies, Record, Refusal, ReturnCause,
-    Selector, SessionId, Settling, SubscribeOptions, SubscriptionId, Topology, Verdict,
+    ExchangeOptions, Handle, Lease, NEVER, NoRoom, Operation, Overflow, Policy, PolicyRule,
+    PolicyValue, Principal, Publish, QueueId, QueueOptions, QueuePolicies, Record, Refusal,
+    ReturnCause, Selector, SessionId, Settling, SubscribeOptions, SubscriptionId, Topology,
+    Verdict,
 };
 use std::sync::Arc;
 
@@ -261,7 +262,7 @@ fn a_dead_letter_queue_at_the_limit_of_a_policy_takes_no_overflowing_messages() 
         bench.send("q", 1).unwrap();
     }
     while bench.engine.drop_overflow(0, &mut bench.effects) {}
-    let dead = bench.engine.take_dead();
+    let dead = bench.engine.take_dead(&|_| usize::MAX, &mut bench.effects);
     assert!(!bench.engine.has_enough_dead_letters(&dead[0]));
     bench.send("q/dead", 1).unwrap();
     assert!(bench.engine.has_enough_dead_letters(&dead[0]));
@@ -360,7 +361,7 @@ fn a_message_leaves_after_so_many_attempts() {
         }
         assert_eq!(bench.ready(queue), 0);
         assert_eq!(bench.engine.counts(queue).unwrap().left.of(Cause::MaxAttempts), 1);
-        let dead = bench.engine.take_dead();
+        let dead = bench.engine.take_dead(&|_| usize::MAX, &mut bench.effects);
         assert_eq!(dead.len(), usize::from(durable), "a transient queue has no dead letters");
         for leaving in dead {
             assert_eq!((leaving.seq, leaving.cause), (seq, Cause::MaxAttempts));
@@ -389,15 +390,14 @@ fn all_queues_share_the_memory_for_dead_letters_that_wait() {
         while bench.engine.drop_overflow(0, &mut bench.effects) {}
         assert_eq!(bench.engine.unmoved_dead_letters(queue), LETTERS);
     }
-    let mut take_listed = || {
-        let steps = std::iter::repeat_with(|| bench.engine.take_dead().len() as u64);
-        let count = steps.take_while(|count| *count > 0).sum::<u64>();
-        bench.engine.expire(0, &mut bench.effects);
-        count
+    let last = bench.engine.queue_of(bench.me, Operation::Inspect, "q19").unwrap();
+    let mut take_last = || {
+        let room = |id| if id == last { usize::MAX } else { 0 };
+        bench.engine.take_dead(&room, &mut bench.effects).len() as u64
     };
-    let first = take_listed();
-    assert!(first < QUEUES * LETTERS / 2, "{first} were listed");
-    assert_eq!(first + (0..20).map(|_| take_listed()).sum::<u64>(), QUEUES * LETTERS);
+    let steps: Vec<u64> = std::iter::repeat_with(&mut take_last).take_while(|it| *it > 0).collect();
+    assert_eq!((steps[0], steps.iter().sum()), (32, LETTERS), "few are listed, and none waits");
+    assert!(!bench.engine.has_dead(), "the blocked queues do not wake the mover");
 }
 
 #[test]
@@ -415,7 +415,11 @@ fn dead_letters_that_a_crash_left_are_moved_oldest_first() {
     engine.apply(&returned, effects);
     engine.apply(&engine.opening(), effects);
     assert!(!engine.find_dead(effects));
-    let moved: Vec<_> = engine.take_dead().iter().map(|leaving| leaving.seq).collect();
+    let moved: Vec<_> = engine
+        .take_dead(&|_| usize::MAX, &mut Effects::default())
+        .iter()
+        .map(|leaving| leaving.seq)
+        .collect();
     assert_eq!(moved, sent);
 }
 

@@ -3,6 +3,7 @@
 
 use courant_e2e::broker::{Broker, until};
 use courant_e2e::client::{Client, Incoming, field};
+use courant_e2e::http::Http;
 use courant_e2e::mqtt::{Hello, Mqtt};
 use courant_wire::mqtt::Version;
 use std::fmt::Write as _;
@@ -120,10 +121,10 @@ fn explain_names_the_limit_on_ordering_keys() {
 fn unacked_messages_share_a_limit_that_starves_nobody() {
     const LIMIT: u64 = 96 * MIB;
     const SHARED: u64 = LIMIT / 8 / 128;
-    let broker = Broker::launched(|it| it.with("COURANT_LIMITS_MEMORY_MAX_BYTES", &LIMIT));
+    let broker = Broker::launched(|it| it.http().with("COURANT_LIMITS_MEMORY_MAX_BYTES", &LIMIT));
     broker.client().lines("DECLARE queue:jobs\nDECLARE queue:other").unwrap();
     fill(&broker, 1_000, |_| "queue:other".into());
-    fill(&broker, SHARED + 10, |_| "queue:jobs".into());
+    fill(&broker, 2 * SHARED, |_| "queue:jobs".into());
     let take =
         |client: &mut Client, count| (0..count).for_each(|_| drop(client.message().unwrap()));
     let subscriber = |queue: &str, count| {
@@ -133,9 +134,13 @@ fn unacked_messages_share_a_limit_that_starves_nobody() {
         client
     };
     let (first, _second) = (subscriber("jobs", 60_000), subscriber("jobs", SHARED - 60_000));
+    let _many = [(); 200].map(|()| subscriber("jobs", 1));
     let mut other = subscriber("other", 256);
     let explained = broker.done("explain queue:other");
     assert!(explained.contains("256 unacked") && explained.contains("no memory"), "{explained}");
+    let mut http = Http::connect(broker.server().http_address().unwrap()).unwrap();
+    let claim = http.call("POST /v1/queues/other/claim", "").unwrap();
+    assert_eq!(claim.status, 429);
     broker.done("pause queue:jobs");
     drop(first);
     take(&mut other, 1_000 - 256);

@@ -32,8 +32,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// A queue keeps its further dead letters while this many are on their way.
-const SOURCE_LETTERS_MAX: usize = 4096;
 /// The time after which an unused link is closed.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 /// The time for which a shard must be unreachable before this is logged.
@@ -128,9 +126,9 @@ impl Crossing {
         self.sources.values().flat_map(BTreeMap::values).map(|it| &it.leaving)
     }
 
-    /// Returns true if a queue has to keep its further dead letters for now.
-    pub(crate) fn is_full(&self, queue: QueueId) -> bool {
-        self.sources.get(&queue).is_some_and(|letters| letters.len() >= SOURCE_LETTERS_MAX)
+    /// Returns the number of a queue's dead letters that are on their way.
+    pub(crate) fn count(&self, queue: QueueId) -> usize {
+        self.sources.get(&queue).map_or(0, BTreeMap::len)
     }
 
     /// Takes over a dead letter, or moves it if that is possible within this shard now.

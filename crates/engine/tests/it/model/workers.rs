@@ -205,7 +205,7 @@ impl Rig {
     /// Moves all dead letters there are, and perhaps a message that waits.
     pub(crate) fn move_some(&mut self, session: u8, (queue, which): (u8, u16), to: u8, how: u8) {
         self.expire_all();
-        for leaving in self.engine.take_dead() {
+        for leaving in self.engine.take_dead(&|_| usize::MAX, &mut self.effects) {
             let queue = self.oracle.queues.get_mut(&leaving.queue).expect("it is there");
             let message = queue.messages.get_mut(&leaving.seq).expect("it is there");
             let is_overdue = leaving.cause == Cause::Expired && message.is_overdue(self.now_ms);
