@@ -62,6 +62,9 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
                 for (queue, (count, bytes)) in loads {
                     let _ =
                         shard.update(|it| it.engine.note_waiting_dead_letters(queue, count, bytes));
+                    if waiting.room(queue, 0, shard.memory_limit()) == 0 && warnings.is_due(queue) {
+                        shard.warn_of_full_destination(queue);
+                    }
                 }
                 tried = Stopwatch::start();
             }
@@ -93,7 +96,7 @@ impl Shard {
     }
 
     fn take_dead(&self, waiting: &Waiting, crossing: Option<&Crossing>) -> Vec<Leaving> {
-        let limit = self.share_of(self.alarms.memory_max_bytes());
+        let limit = self.memory_limit();
         let room = |queue| waiting.room(queue, crossing.map_or(0, |it| it.count(queue)), limit);
         let taken = self.update(|state| {
             if state.is_closing {
@@ -103,6 +106,17 @@ impl Shard {
             }
         });
         taken.unwrap_or_default()
+    }
+
+    fn warn_of_full_destination(&self, queue: QueueId) {
+        let Some(name) = self.lock().engine.policies_of(queue).map(|it| it.0.clone()) else {
+            return;
+        };
+        tracing::warn!(
+            from = name.as_str(),
+            "too many dead letters or delayed messages wait for a full queue, so later ones with \
+             other routing keys wait too; consume that queue or raise its limit"
+        );
     }
 
     /// Moves a dead letter, or a due message of a delayed exchange. The error is the group in which

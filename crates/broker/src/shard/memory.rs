@@ -35,6 +35,11 @@ pub(crate) struct ShardMemory {
 }
 
 impl Shard {
+    /// Returns this shard's part of `limits.memory_max_bytes`.
+    pub(crate) fn memory_limit(&self) -> u64 {
+        self.share_of(self.alarms.memory_max_bytes())
+    }
+
     /// Returns the current budget for the entries of durable queues.
     pub(crate) fn index_budget(&self) -> u64 {
         let shares = if self.alarms.on().has(Alarm::Memory) { ALARM_SHARES } else { 1 };
@@ -59,7 +64,7 @@ impl Shard {
     /// Evicts entries from memory, and limits the ordering keys and the unacked messages.
     pub(crate) fn evict(&self) {
         let budget = self.index_budget();
-        let limit = self.share_of(self.alarms.memory_max_bytes());
+        let limit = self.memory_limit();
         // This also runs on followers, so it must not dispatch. On a leader, the next tick does.
         let state = &mut *self.lock();
         Stats::set(&self.stats.chunk_bytes, state.engine.evict(budget));

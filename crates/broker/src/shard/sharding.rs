@@ -6,7 +6,7 @@ use courant_engine::access::Origin;
 
 impl Shard {
     /// Returns this shard's part of a limit of its node.
-    pub(crate) fn share_of(&self, limit: u64) -> u64 {
+    pub(super) fn share_of(&self, limit: u64) -> u64 {
         limit / u64::from(self.partition.get().map_or(1, |it| it.layout.get().wanted.max(1)))
     }
 

@@ -76,7 +76,7 @@ impl Engine {
             Hands { left, sessions, subscriptions, leases, alarms, now_ms, suspect_below, reads };
         let Some(queue) = self.queues.all.get_mut(&id) else { return };
         queue.filed &= !(Need::Turn as u8);
-        if queue.policies.paused || is_purging {
+        if queue.policies.paused || is_purging || queue.waits_for_log() {
             return;
         }
         while !hands.left.is_spent() {

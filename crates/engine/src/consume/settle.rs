@@ -562,11 +562,15 @@ impl Engine {
             volatile.next_seq = number.saturating_add(1);
             number
         };
-        for id in queues.lists.unwritten.drain(..) {
-            let Some(queue) = queues.all.get_mut(&id) else { continue };
-            queue.filed &= !(Need::Record as u8);
-            queue.write(volatile.now_ms, |record| write(number(), record));
+        let mut unwritten = std::mem::take(&mut queues.lists.unwritten);
+        for id in unwritten.drain(..) {
+            queues.edit(id, |queue| {
+                queue.filed &= !(Need::Record as u8);
+                queue.write(volatile.now_ms, |record| write(number(), record));
+            });
         }
+        unwritten.append(&mut queues.lists.unwritten);
+        queues.lists.unwritten = unwritten;
         for id in volatile.ended.drain(..) {
             // That of a queue that is gone meanwhile ended with it.
             if volatile.workers.contains_key(&id) {

@@ -201,6 +201,8 @@ pub(crate) struct Queue {
     settled: Vec<(Position, u64, Cause)>,
     /// The same of those that came back, with what their consumers said.
     came_back: Vec<(ReturnCause, Option<Box<str>>, u64)>,
+    /// The size of the reasons in `came_back`.
+    unwritten_reason_bytes: usize,
     pub(crate) dead: DeadLetterList,
     /// Before that nothing is free.
     pub(crate) oldest: Position,
@@ -274,6 +276,7 @@ impl Queue {
             unrecorded: BTreeMap::new(),
             settled: Vec::new(),
             came_back: Vec::new(),
+            unwritten_reason_bytes: 0,
             dead: DeadLetterList::default(),
             settling_count: 0,
             settling_bytes: 0,

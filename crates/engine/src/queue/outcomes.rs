@@ -14,6 +14,7 @@ use crate::record::{Back, Record, SeqRange};
 
 /// The capacity that a queue keeps for unwritten outcomes.
 const KEPT_OUTCOMES: usize = 4;
+const UNWRITTEN_REASON_BYTES_MAX: usize = 256 << 10;
 
 /// Stands for the number of failed attempts of a message that a consumer rejected.
 const REJECTED: u16 = u16::MAX;
@@ -85,6 +86,7 @@ impl Queue {
         unrecorded.past = past;
         if self.id.is_durable() {
             unrecorded.records += 1;
+            self.unwritten_reason_bytes += text.len();
             let text = (!text.is_empty()).then(|| text.into());
             self.came_back.push((why, text, seq));
             self.needs(Need::Record);
@@ -283,6 +285,13 @@ impl Queue {
         }
     }
 
+    /// Returns true if consumers fail messages faster than the log takes their reasons. Nacks
+    /// cannot wait, so the next deliveries do.
+    #[inline]
+    pub(crate) fn waits_for_log(&self) -> bool {
+        self.unwritten_reason_bytes >= UNWRITTEN_REASON_BYTES_MAX
+    }
+
     /// Gives the records about what was settled and came back since the last call.
     pub(crate) fn write(&mut self, now_ms: u64, mut write: impl FnMut(&Record<'_>)) {
         let queue = self.id;
@@ -310,6 +319,10 @@ impl Queue {
         if self.came_back.is_empty() {
             return;
         }
+        if self.waits_for_log() {
+            self.needs(Need::Turn);
+        }
+        self.unwritten_reason_bytes = 0;
         let mut messages = Vec::new();
         let mut came_back = std::mem::take(&mut self.came_back);
         came_back.sort_unstable();

@@ -401,6 +401,27 @@ fn all_queues_share_the_memory_for_dead_letters_that_wait() {
 }
 
 #[test]
+fn deliveries_wait_while_many_reasons_are_unwritten() {
+    let mut bench = Bench::new();
+    let queue = bench.declare("q", QueueOptions::default());
+    (0..1_000).for_each(|_| _ = bench.send("q", 1).unwrap());
+    bench.subscribe(queue, 1);
+    let reason = "x".repeat(512);
+    let fail_all = |Bench { engine, effects, me, .. }: &mut Bench| {
+        let fail_one = || {
+            while engine.dispatch(0, effects) {}
+            let delivery = effects.deliveries.pop()?;
+            let one = Selector::One(Handle { seq: delivery.seq, lease: delivery.lease });
+            engine.settle_with_reason(*me, one, (Verdict::NackFor(1_000), &reason), 0, effects).ok()
+        };
+        std::iter::from_fn(fail_one).count()
+    };
+    assert_eq!(fail_all(&mut bench), 512);
+    bench.write();
+    assert_eq!(fail_all(&mut bench), 488);
+}
+
+#[test]
 fn dead_letters_that_a_crash_left_are_moved_oldest_first() {
     let mut bench = Bench::new();
     let options = QueueOptions { max_attempts: Some(1), ..QueueOptions::default() };

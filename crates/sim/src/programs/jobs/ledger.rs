@@ -110,6 +110,12 @@ impl History {
             || script.ever_sets("message_ttl")
             || script.ever_sets("drop-oldest")
     }
+
+    /// A job that was about to leave the queue returns if its broker ends first.
+    fn may_return(&self, world: &World, script: &Script) -> bool {
+        self.may_expire_or_overflow(script)
+            && world.incidents.has_any_since(self.sent_at_ms, FaultKind::ends_brokers)
+    }
 }
 
 impl Ledger {
@@ -187,12 +193,9 @@ impl Ledger {
             };
             let is_overtaken =
                 other.delivery.at_ms > first.delivery.at_ms && !other.delivery.is_flagged;
-            // A job that was about to leave the queue returns if its broker ends first.
-            let may_return = earlier.may_expire_or_overflow(script)
-                && world.incidents.has_any_since(earlier.sent_at_ms, FaultKind::ends_brokers);
             if is_overtaken
                 && earlier.option("ordering").is_none()
-                && !may_return
+                && !earlier.may_return(world, script)
                 && !self.may_have_been_held(world, earlier, other, first)
             {
                 if priority(history) <= priority(earlier) {
@@ -247,9 +250,14 @@ impl Ledger {
                 && self.is_broken(it)
                 && world.incidents.has_any_since(it.responded_at_ms, FaultKind::ends_brokers)
         };
-        if !may_be_gone && !earlier.attempts.iter().any(is_done)
-            || comes_again && !earlier.may_be_canceled && !earlier.attempts.iter().any(is_lost_ack)
-        {
+        // So does dropping a job, which is then marked when it arrives.
+        let is_lost_drop = earlier.may_return(world, script)
+            && earlier.attempts.first().is_some_and(|it| {
+                it.delivery.is_flagged && it.delivery.at_ms > first.delivery.at_ms
+            });
+        let is_excused =
+            earlier.may_be_canceled || is_lost_drop || earlier.attempts.iter().any(is_lost_ack);
+        if !may_be_gone && !earlier.attempts.iter().any(is_done) || comes_again && !is_excused {
             fail(
                 Rule::Safety,
                 &later.job.name,
