@@ -58,13 +58,14 @@ impl<'a> Load<'a> {
         std::thread::scope(|scope| {
             let publisher = scope.spawn(|| self.publish(address, numbers));
             let delay = || self.due_ms.saturating_sub(now_ms());
-            match self.state.worker {
+            let settled = match self.state.worker {
                 Worker::None | Worker::Hold(_) => Ok(()),
                 Worker::Ack => settle(&|| "ACK".into()),
                 Worker::Nack => settle(&|| format!("NACK delay:{} reason:down", delay())),
                 Worker::Reject => settle(&|| "REJECT".into()),
-            }
-            .and(publisher.join().expect("the publisher does not panic"))
+            };
+            // If the publisher fails, the worker only times out.
+            publisher.join().expect("the publisher does not panic").and(settled)
         })?;
         let Worker::Hold(heads) = self.state.worker else { return Ok(()) };
         // A free message at the end arrives once the broker has passed all blocked ones.
