@@ -291,7 +291,8 @@ impl ShardSession {
         let causes = [Cause::MaxAttempts, Cause::Rejected, Cause::Expired, Cause::Overflow];
         let unmoved = {
             let engine = &self.shard.lock().engine;
-            engine.unmoved_dead_letters(engine.queue_of(self.id, Operation::Inspect, name)?)
+            let id = engine.queue_of(self.id, Operation::Inspect, name);
+            id.map_or(0, |id| engine.unmoved_dead_letters(id))
         };
         let dead = causes.map(|it| left.of(it)).iter().sum::<u64>();
         let dead = dead.saturating_sub(discarded + unmoved);
