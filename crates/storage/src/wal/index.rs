@@ -4,6 +4,8 @@
 //! Invariant: a frame is at most one such stretch after the last entry of its lane whose seq does
 //! not exceed its own. A lookup therefore scans at most one stretch.
 
+use std::ops::Range;
+
 use crate::frame::{LaneId, Seq};
 use crate::limits::{FRAME_ALIGN_BYTES, INDEX_STRETCH_BYTES};
 
@@ -77,8 +79,9 @@ impl SegmentIndex {
         })
     }
 
-    /// Where to begin to look for a frame: `None` if the segment has none with this seq.
-    pub(crate) fn find(&self, lane: LaneId, seq: Seq) -> Option<u64> {
+    /// Returns the range from the offset at which the search for a frame starts to the estimated end
+    /// of the frame. `None` if the segment has no frame with this seq.
+    pub(crate) fn find(&self, lane: LaneId, seq: Seq) -> Option<Range<u64>> {
         let index = self.lanes.iter().find(|index| index.lane == lane)?;
         if seq > index.last {
             return None;
@@ -87,8 +90,15 @@ impl SegmentIndex {
         let run = index.runs.get(above.checked_sub(1)?)?;
         let delta = seq.0 - run.base.0;
         let above = run.entries.partition_point(|&(entry, _)| u64::from(entry) <= delta);
-        let &(_, unit) = run.entries.get(above.checked_sub(1)?)?;
-        Some(u64::from(unit) * FRAME_ALIGN_BYTES as u64)
+        let widen = |&(delta, unit): &(u32, u32)| {
+            (u64::from(delta), u64::from(unit) * FRAME_ALIGN_BYTES as u64)
+        };
+        let (first, from) = widen(run.entries.get(above.checked_sub(1)?)?);
+        // The estimate assumes that the frames up to the next entry have the same size.
+        let bytes = run.entries.get(above).map(widen).and_then(|(next, to)| {
+            to.checked_sub(from)?.checked_mul(delta - first + 1)?.checked_div(next - first)
+        });
+        Some(from..from + bytes.unwrap_or(INDEX_STRETCH_BYTES.into()))
     }
 }
 
@@ -103,6 +113,15 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn the_end_of_a_frame_among_equal_ones_is_estimated_exactly() {
+        let mut index = SegmentIndex::default();
+        for seq in 0..100 {
+            index.note(LaneId(0), Seq(seq), 512 + seq * 128);
+        }
+        assert_eq!(index.find(LaneId(0), Seq(35)), Some(512 + 32 * 128..512 + 36 * 128));
+    }
 
     proptest! {
         #[test]
@@ -124,7 +143,7 @@ mod tests {
                 at += len * 8;
             }
             for &(lane, seq, at) in &placed {
-                let from = index.find(lane, seq).expect("it was noted");
+                let from = index.find(lane, seq).expect("it was noted").start;
                 prop_assert!(from <= at && at - from < u64::from(INDEX_STRETCH_BYTES));
                 let is_of_lane = |&(other, _, place): &(_, _, u64)| other == lane && place == from;
                 prop_assert!(placed.iter().any(is_of_lane));

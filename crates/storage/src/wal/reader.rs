@@ -20,6 +20,8 @@ use crate::wal::writer::SealReason;
 pub(crate) const STEP_BYTES: usize = 1 << 20;
 /// A stretch of the index and the header of what stands behind it.
 const READ_BYTES: usize = 8 << 10;
+/// The first read for a body goes this far beyond its estimated end.
+const SLACK_BYTES: usize = 384;
 
 /// The contents of an offset at which a batch could start.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -234,22 +236,25 @@ pub(crate) fn each_batch(
     Ok(())
 }
 
-/// Appends the body of the frame of `lane` with `seq` to `into`, looking from `from` on.
+/// Appends the body of the frame of `lane` with `seq` to `into`. The search starts with one
+/// read of `near`, which usually includes the body.
 ///
 /// A damaged place on the way does not hide what stands behind it: the search goes on at the next
 /// batch, and only if it finds nothing there, it was the damaged place that was looked for.
 pub(crate) fn read_body(
     segment: &Segment,
     file: &dyn File,
-    from: u64,
+    near: Range<u64>,
     lane: LaneId,
     seq: Seq,
     into: &mut Vec<u8>,
 ) -> Result<(), ReadError> {
     let mut walk = BodyWalk { segment, file, window: Vec::new(), held: 0..0 };
-    let mut at = from;
+    let estimate = usize::try_from(near.end - near.start).unwrap_or(usize::MAX);
+    walk.fill(near.start, estimate.saturating_add(SLACK_BYTES).min(READ_BYTES))?;
+    let mut at = near.start;
     let (mut damaged, mut lost) = (None, false);
-    while at < from + u64::from(INDEX_STRETCH_BYTES) {
+    while at < near.start + u64::from(INDEX_STRETCH_BYTES) {
         match walk.step(at, lost)? {
             Step::Skip { to } => (at, lost) = (to, false),
             Step::End => break,
@@ -261,7 +266,7 @@ pub(crate) fn read_body(
             Step::Frame(header) if header.lane == lane && header.seq >= seq => {
                 // Stop at a higher seq, because a write may be in progress after it.
                 if header.seq == seq {
-                    return copy_body(segment, file, at, &header, into);
+                    return walk.copy_body(at, &header, into);
                 }
                 break;
             }
@@ -371,37 +376,53 @@ impl BodyWalk<'_> {
     /// At least `len` bytes at `at`, as far as the file has them.
     fn bytes(&mut self, at: u64, len: usize) -> Result<&[u8], ReadError> {
         if at < self.held.start || at + len as u64 > self.held.end {
-            self.window.resize(len.max(READ_BYTES), 0);
-            let read = read_full(self.file, &mut self.window, at);
-            let read = read.map_err(|source| unreadable(self.segment, at, source))?;
-            self.window.truncate(read);
-            self.held = at..at + read as u64;
+            self.fill(at, len.max(READ_BYTES))?;
         }
-        let from = usize::try_from(at - self.held.start).unwrap_or(usize::MAX);
-        Ok(self.window.get(from..).unwrap_or(&[]))
+        Ok(self.held_from(at))
     }
-}
 
-fn copy_body(
-    segment: &Segment,
-    file: &dyn File,
-    at: u64,
-    header: &FrameHeader,
-    into: &mut Vec<u8>,
-) -> Result<(), ReadError> {
-    let before = into.len();
-    let body_len = header.body_len as usize;
-    into.resize(before + body_len, 0);
-    let room = into.get_mut(before..).unwrap_or_default();
-    let outcome = match read_full(file, room, at + header.headed_len() as u64) {
-        Ok(read) if read == body_len && crate::checksum::crc32c(room) == header.body_crc => Ok(()),
-        Ok(_) => Err(rotten(segment, at)),
-        Err(source) => Err(unreadable(segment, at, source)),
-    };
-    if outcome.is_err() {
-        into.truncate(before);
+    fn held_from(&self, at: u64) -> &[u8] {
+        let from = usize::try_from(at - self.held.start).unwrap_or(usize::MAX);
+        self.window.get(from..).unwrap_or(&[])
     }
-    outcome
+
+    /// Replaces the window with up to `len` bytes at `at`.
+    fn fill(&mut self, at: u64, len: usize) -> Result<(), ReadError> {
+        self.window.resize(len, 0);
+        let read = read_full(self.file, &mut self.window, at);
+        let read = read.map_err(|source| unreadable(self.segment, at, source))?;
+        self.window.truncate(read);
+        self.held = at..at + read as u64;
+        Ok(())
+    }
+
+    /// Appends the body of the frame at `at`, whose head is in the window.
+    fn copy_body(
+        &self,
+        at: u64,
+        header: &FrameHeader,
+        into: &mut Vec<u8>,
+    ) -> Result<(), ReadError> {
+        let (before, body_len) = (into.len(), header.body_len as usize);
+        let body_at = at + header.headed_len() as u64;
+        let held = self.held_from(body_at);
+        let held = held.get(..body_len).unwrap_or(held);
+        into.reserve(body_len);
+        into.extend_from_slice(held);
+        into.resize(before + body_len, 0);
+        let body = into.get_mut(before..).unwrap_or_default();
+        let rest = body.get_mut(held.len()..).unwrap_or_default();
+        let outcome = match read_full(self.file, rest, body_at + held.len() as u64) {
+            Ok(read) if held.len() + read < body_len => Err(rotten(self.segment, at)),
+            Ok(_) if crate::checksum::crc32c(body) == header.body_crc => Ok(()),
+            Ok(_) => Err(rotten(self.segment, at)),
+            Err(source) => Err(unreadable(self.segment, at, source)),
+        };
+        if outcome.is_err() {
+            into.truncate(before);
+        }
+        outcome
+    }
 }
 
 fn rotten(segment: &Segment, offset: u64) -> ReadError {

@@ -5,7 +5,7 @@
 //! Corrupt data is omitted from scans, and reads report it as corrupt or not found.
 
 use std::io;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use crate::batch::{Batch, OpenBatch};
@@ -20,8 +20,8 @@ use crate::wal::segment::{FIRST_BATCH_AT, Segment, SegmentHeader};
 use crate::wal::walk::Walk;
 
 impl Check {
-    /// The segment that may hold a frame, and where in it to begin to look.
-    fn find(&self, lane: LaneId, seq: Seq) -> Option<(usize, u64)> {
+    /// Returns the segment that may hold a frame, and the range that probably has it.
+    fn find(&self, lane: LaneId, seq: Seq) -> Option<(usize, Range<u64>)> {
         let found = self.indexes.iter().enumerate().rev().find_map(|(at, index)| {
             let is_here = index.spans().any(|(of, first, _)| of == lane && first <= seq);
             is_here.then_some((at, index))
@@ -66,9 +66,9 @@ impl Store for Check {
     }
 
     fn read(&self, lane: LaneId, seq: Seq, into: &mut Vec<u8>) -> Result<(), ReadError> {
-        let (at, from) = self.find(lane, seq).ok_or(ReadError::NotFound)?;
+        let (at, near) = self.find(lane, seq).ok_or(ReadError::NotFound)?;
         let (segment, file) = self.segment(at).ok_or(ReadError::NotFound)?;
-        reader::read_body(&segment, &**file, from, lane, seq, into)
+        reader::read_body(&segment, &**file, near, lane, seq, into)
     }
 
     fn heads(
@@ -81,7 +81,7 @@ impl Store for Check {
             let mut spans = index.spans();
             let is_here = spans.any(|(of, low, high)| of == lane && low <= last && first <= high);
             let Some((segment, file)) = self.segment(at).filter(|_| is_here) else { continue };
-            let from = index.find(lane, first).unwrap_or(FIRST_BATCH_AT);
+            let from = index.find(lane, first).map_or(FIRST_BATCH_AT, |it| it.start);
             reader::heads(&segment, &**file, from, (lane, first, last), visit)?;
         }
         Ok(())

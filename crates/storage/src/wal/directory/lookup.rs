@@ -1,6 +1,7 @@
 //! Finds the segment and the offset of a frame, and reads frames.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::{Directory, Indexed};
@@ -78,26 +79,26 @@ impl Directory {
         self.note(segment, frames, counts);
     }
 
-    /// Returns the segment that may hold a frame, and the offset at which to start searching.
-    pub(crate) fn find(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Segment>, u64)> {
+    /// Returns the segment that may hold a frame, and [where to search](SegmentIndex::find).
+    pub(crate) fn find(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Segment>, Range<u64>)> {
         let known = self.known.read();
         let firsts = known.lanes.get(&lane)?;
         let above = firsts.partition_point(|&(first, _)| first <= seq);
         let &(_, id) = firsts.get(above.checked_sub(1)?)?;
         let indexed = known.segments.get(known.place(id)?)?;
-        let from = indexed.index.find(lane, seq)?;
-        Some((Arc::clone(&indexed.segment), from))
+        let near = indexed.index.find(lane, seq)?;
+        Some((Arc::clone(&indexed.segment), near))
     }
 
     /// Reads the body of a frame. A segment that is removed concurrently has already been
     /// rewritten.
     pub(crate) fn read(&self, lane: LaneId, seq: Seq, into: &mut Vec<u8>) -> Result<(), ReadError> {
         loop {
-            let (segment, from) = self.find(lane, seq).ok_or(ReadError::NotFound)?;
+            let (segment, near) = self.find(lane, seq).ok_or(ReadError::NotFound)?;
             match self.handles.file(&segment) {
-                Ok(file) => return reader::read_body(&segment, &*file, from, lane, seq, into),
+                Ok(file) => return reader::read_body(&segment, &*file, near, lane, seq, into),
                 Err(_) if !self.has(&segment) => {}
-                Err(error) => return Err(reader::unreadable(&segment, from, error)),
+                Err(error) => return Err(reader::unreadable(&segment, near.start, error)),
             }
         }
     }
@@ -131,7 +132,7 @@ impl Directory {
         let known = self.known.read();
         let with = |indexed: &Indexed| {
             let (_, _, last) = indexed.index.spans().find(|(of, _, _)| *of == lane)?;
-            let from = indexed.index.find(lane, seq).unwrap_or(segment::FIRST_BATCH_AT);
+            let from = indexed.index.find(lane, seq).map_or(segment::FIRST_BATCH_AT, |it| it.start);
             (last >= seq).then(|| (Arc::clone(&indexed.segment), from, last))
         };
         known.segments.iter().find_map(with)
