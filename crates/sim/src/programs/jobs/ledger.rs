@@ -239,10 +239,8 @@ impl Ledger {
             it.response != Response::None && it.responded_at_ms <= first.delivery.at_ms
         };
         let may_be_gone = earlier.may_be_canceled || earlier.may_expire_or_overflow(script);
-        let comes_again = earlier
-            .attempts
-            .iter()
-            .any(|it| it.delivery.at_ms > first.delivery.at_ms && !self.is_broken(it));
+        let is_late = |it: &&Attempt| it.delivery.at_ms > first.delivery.at_ms;
+        let comes_again = earlier.attempts.iter().filter(is_late).any(|it| !self.is_broken(it));
         // An ack frees the key before it is committed, and can then be lost with its node.
         let is_lost_ack = |it: &Attempt| {
             is_done(it)
@@ -251,10 +249,10 @@ impl Ledger {
                 && world.incidents.has_any_since(it.responded_at_ms, FaultKind::ends_brokers)
         };
         // So does dropping a job, which is then marked when it arrives.
-        let is_lost_drop = earlier.may_return(world, script)
-            && earlier.attempts.first().is_some_and(|it| {
-                it.delivery.is_flagged && it.delivery.at_ms > first.delivery.at_ms
-            });
+        let dropped_ms = first.delivery.at_ms.saturating_sub(NOTICE_MS_MAX);
+        let is_lost_drop = earlier.may_expire_or_overflow(script)
+            && world.incidents.has_any_since(dropped_ms, FaultKind::ends_brokers)
+            && earlier.attempts.iter().find(is_late).is_some_and(|it| it.delivery.is_flagged);
         let is_excused =
             earlier.may_be_canceled || is_lost_drop || earlier.attempts.iter().any(is_lost_ack);
         if !may_be_gone && !earlier.attempts.iter().any(is_done) || comes_again && !is_excused {
