@@ -175,9 +175,15 @@ impl Reader {
             Stats::add(&shard.stats.pages_loaded, 1);
         }
         shard.loaded.notify_waiters();
-        shard.ticks.wake();
+        let (has_work, alarm_ms) = {
+            let engine = &shard.lock().engine;
+            (engine.has_work(), engine.next_alarm_ms())
+        };
+        if has_work {
+            shard.ticks.wake();
+        }
         // Messages that have expired leave before their page can be evicted again.
-        if shard.lock().engine.next_alarm_ms().is_some_and(|at_ms| at_ms <= shard.clock.now_ms()) {
+        if alarm_ms.is_some_and(|at_ms| at_ms <= shard.clock.now_ms()) {
             shard.tick();
         }
     }

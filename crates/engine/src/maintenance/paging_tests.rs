@@ -271,6 +271,20 @@ fn waiting_messages_take_almost_no_memory_and_are_counted_after_a_restart() {
 }
 
 #[test]
+fn a_scan_of_many_chunks_delays_the_next_one_briefly() {
+    let mut scene = Scene::new(false);
+    scene.leader.engine.detach(scene.session, &mut scene.leader.effects);
+    let count = 160 * crate::limits::CHUNK_ENTRIES as u64;
+    (0..count).for_each(|nth| scene.publish(0, 100 + nth % 2));
+    let delayed = [101, 110, 111].map(|now_ms| {
+        scene.now_ms = now_ms;
+        scene.run();
+        scene.leader.engine.counts(QUEUE).unwrap().delayed
+    });
+    assert_eq!(delayed, [count / 2, count / 2, 0]);
+}
+
+#[test]
 fn a_delayed_message_does_not_overtake_one_that_the_cursor_has_passed() {
     let mut scene = Scene::new(false);
     scene.publish(1, 0);

@@ -4,9 +4,9 @@
 //! A step scans the first chunk whose [timer](super::timers) is due. It removes the expired
 //! messages with [`Cause::Expired`], and schedules the chunk for its next deadline.
 //!
-//! An unacked message does not expire. If it is requeued after its deadline, its chunk is due
-//! immediately. Dispatch also checks deadlines, so an expired message is not delivered even if the
-//! steps fall behind.
+//! An unacked message does not expire. If it is requeued after its deadline, its chunk is due in
+//! the next round. Dispatch also checks deadlines, so an expired message is not delivered even if
+//! the steps fall behind.
 
 use super::chunk::states::StateSet;
 use super::chunks::{Entry, Place, Position, split};

@@ -9,7 +9,8 @@
 //! A *round* scans all chunks that are due at its start, in the order of the queue and for that
 //! time. If a scan needs entries that are not in memory, the round waits for that page. A message
 //! therefore never follows a newer one that is due no earlier, and a queue loads one such page at a
-//! time.
+//! time. The more chunks a round has, the later the next one starts, so that each scan finds
+//! several messages.
 
 use super::chunk::{Chunk, Timer};
 use super::chunks::{Chunks, Place};
@@ -21,6 +22,9 @@ use std::collections::BTreeSet;
 const STALE_MAX: usize = 64;
 /// The interval at which a queue checks the page that it waits for.
 const AWAIT_MS: u64 = 1_000;
+/// Rounds are a millisecond apart for this many chunks, up to a limit.
+const CHUNKS_PER_MS: u64 = 16;
+const INTERVAL_MS_MAX: u64 = 200;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Event {
@@ -47,6 +51,8 @@ pub(crate) struct Timers {
     /// The items that the current round has left, the next one last, and its time.
     round: Vec<(u64, u64)>,
     round_ms: u64,
+    /// The earliest start of the next round.
+    next_round_ms: u64,
     /// The chunk that has to be loaded, and the time of the next check.
     awaited: Option<(u64, u64)>,
     is_used: bool,
@@ -55,7 +61,7 @@ pub(crate) struct Timers {
 impl Timers {
     pub(crate) fn new(event: Event) -> Self {
         let (chunks, round) = (BTreeSet::new(), Vec::new());
-        Self { event, chunks, round, round_ms: 0, awaited: None, is_used: false }
+        Self { event, chunks, round, round_ms: 0, next_round_ms: 0, awaited: None, is_used: false }
     }
 
     /// Returns true if there has never been a timer.
@@ -66,7 +72,8 @@ impl Timers {
 
     pub(crate) fn first_ms(&self) -> u64 {
         let first_ms = self.chunks.first().map_or(NEVER, |(at_ms, _)| *at_ms);
-        self.awaited.map_or(first_ms, |(_, check_ms)| first_ms.max(check_ms))
+        let earliest_ms = if self.round.is_empty() { self.next_round_ms } else { 0 };
+        first_ms.max(self.awaited.map_or(earliest_ms, |(_, check_ms)| check_ms))
     }
 
     /// Adds the timer that a chunk has.
@@ -132,7 +139,8 @@ impl Timers {
     fn start_round(&mut self, now_ms: u64) {
         self.round = self.chunks.range(..=(now_ms, u64::MAX)).copied().collect();
         self.round.sort_unstable_by_key(|(_, number)| Reverse(*number));
-        self.round_ms = now_ms;
+        let interval_ms = INTERVAL_MS_MAX.min(self.round.len() as u64 / CHUNKS_PER_MS);
+        (self.round_ms, self.next_round_ms) = (now_ms, now_ms.saturating_add(interval_ms));
     }
 
     /// Returns the chunk whose page the round waits for.

@@ -116,10 +116,20 @@ impl Chunk {
         size_of::<Row>() + 2 + Rare::row_bytes(self.outline.mask) + past
     }
 
+    /// Returns the number of resident entries that the page has.
+    fn saved_rows(&self) -> usize {
+        let columns = self.columns();
+        if self.page.len == self.len {
+            columns.rows.len()
+        } else {
+            columns.rows_before(self.page.len as usize)
+        }
+    }
+
     /// Returns about the memory that cannot be freed until a new page is written.
     pub(crate) fn unsaved_bytes(&self) -> usize {
         let columns = self.columns();
-        let new_rows = columns.rows.len() - columns.rows_before(self.page.len as usize);
+        let new_rows = columns.rows.len() - self.saved_rows();
         let new_rows = new_rows.min(usize::try_from(self.sums.alive.count).unwrap_or(usize::MAX));
         let sharers = match &self.entries {
             Entries::Closed(columns) => Arc::strong_count(columns),
@@ -152,7 +162,7 @@ impl Chunk {
     /// Returns true if [`Self::trim`] is possible, and would probably free a good part.
     pub(crate) fn can_trim(&self, mode: PagingMode, keep: usize) -> bool {
         let rows = &self.columns().rows;
-        let saved = self.columns().rows_before(self.page.len as usize);
+        let saved = self.saved_rows();
         let live = self.sums.alive.count - u64::from(self.missing);
         (mode.is_extended() || !self.is_growing() && self.page.len == self.len)
             && (saved > 2 * keep
@@ -161,11 +171,15 @@ impl Chunk {
     }
 
     /// Drops the entries that the page has, except those that a record on its way refers to, the
-    /// `keep` earliest that wait for a time, and the `keep` next that wait for a consumer.
+    /// `keep` next that wait for a consumer, and the `keep` earliest that wait for a time. The
+    /// latter also get half of the places that the former leave.
     pub(crate) fn trim(&mut self, keep: usize, unrecorded: &UnrecordedRetries) {
-        let (mut kept, mut timed) = (Vec::new(), Vec::new());
+        let timed_max = if self.has_timer() { self.columns().rows.len() } else { 0 };
+        let (mut kept, mut timed) = (Vec::new(), Vec::with_capacity(timed_max));
         let mut next = self.next_rows(keep).into_iter().peekable();
+        let keep_timed = keep + (keep - next.len()) / 2;
         let (columns, mut due_of) = (self.columns(), self.due_times(unrecorded));
+        let deadlines = columns.rare.as_ref().map_or(&[][..], |rare| &rare.deadlines);
         self.each_resident(&StateSet::ALIVE, |index, row| {
             let state = self.states.get(index);
             if next.next_if_eq(&row).is_some()
@@ -176,17 +190,17 @@ impl Chunk {
                 kept.push(row);
             } else if StateSet::FREE.contains(state) {
                 let due_ms = if state == State::Delayed { due_of(row) } else { NEVER };
-                let deadline_ms = columns.conditions(row).deadline_ms;
+                let deadline_ms = deadlines.get(row).copied().unwrap_or(NEVER);
                 if due_ms.min(deadline_ms) != NEVER {
                     timed.push((due_ms.min(deadline_ms), row, due_ms, deadline_ms));
                 }
             }
         });
         drop(due_of);
-        if timed.len() > keep {
-            timed.select_nth_unstable_by_key(keep, |(at_ms, row, ..)| (*at_ms, *row));
+        if timed.len() > keep_timed {
+            timed.select_nth_unstable_by_key(keep_timed, |(at_ms, row, ..)| (*at_ms, *row));
         }
-        let (earliest, later) = timed.split_at(keep.min(timed.len()));
+        let (earliest, later) = timed.split_at(keep_timed.min(timed.len()));
         kept.extend(earliest.iter().map(|(_, row, ..)| *row));
         kept.sort_unstable();
         let columns = columns.only(kept.into_iter());
@@ -244,7 +258,7 @@ impl Chunk {
     /// Returns false, and changes nothing, if the result does not match the chunk.
     pub(crate) fn install(&mut self, mut columns: Columns, items: Vec<Item>) -> bool {
         let resident = self.columns();
-        let newer = resident.rows_before(self.page.len as usize)..resident.rows.len();
+        let newer = self.saved_rows()..resident.rows.len();
         let is_rising = columns.rows.last().zip(resident.rows.get(newer.start));
         if is_rising.is_some_and(|(last, next)| last.delta >= next.delta) {
             return false;
