@@ -12,6 +12,7 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 /// The messages of one write, and of one ack.
@@ -28,6 +29,10 @@ pub(super) fn now_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
+fn sleep_until(at_ms: u64) {
+    std::thread::sleep(Duration::from_millis(at_ms.saturating_sub(now_ms())));
+}
+
 pub(super) struct Load<'a> {
     plan: &'a Plan,
     state: &'a State,
@@ -36,18 +41,25 @@ pub(super) struct Load<'a> {
     pub(super) due_ms: u64,
     /// The consumer whose unacked messages block the others.
     holder: Option<Client>,
+    /// The number of alarms that have blocked the publisher.
+    pub(super) alarms: AtomicU64,
 }
 
 impl<'a> Load<'a> {
     pub(super) fn new(plan: &'a Plan, state: &'a State, progress: &'a ProgressBar) -> Self {
         let speedup = if state.worker == Worker::None { 2 } else { 1 };
         let due_ms = now_ms() + MARGIN_MS + plan.messages * 1000 / plan.pace / speedup;
-        Self { plan, state, progress, due_ms, holder: None }
+        Self { plan, state, progress, due_ms, holder: None, alarms: AtomicU64::new(0) }
     }
 
     /// Returns the due time of a message that is published with a delay.
     fn scattered_ms(&self, number: u64) -> u64 {
-        self.due_ms + mix(number) % (self.plan.messages * 1000 / self.plan.pace).max(1)
+        self.due_ms + mix(number) % self.scatter_ms()
+    }
+
+    /// Returns the length of the period in which those messages become due.
+    fn scatter_ms(&self) -> u64 {
+        (self.plan.messages * 1000 / self.plan.pace).max(1)
     }
 
     pub(super) fn fill(&mut self, address: SocketAddr, numbers: Range<u64>) -> Result<()> {
@@ -86,7 +98,7 @@ impl<'a> Load<'a> {
         let (queue, bytes) = (self.state.queue.0, self.plan.body_bytes);
         for number in numbers.clone() {
             write!(out, "PUB queue:{queue}{}", (self.state.options)(number))?;
-            if self.state.release == Release::Scattered {
+            if matches!(self.state.release, Release::Scattered | Release::Overdue) {
                 write!(out, " deliver_at:{}", self.scattered_ms(number))?;
             }
             let (is_last, ends_burst) = (number + 1 == numbers.end, (number + 1) % BURST == 0);
@@ -102,6 +114,9 @@ impl<'a> Load<'a> {
             while waiting > if is_last { 0 } else { WINDOW } {
                 match client.incoming(PATIENCE)? {
                     Incoming::Ok(_) => waiting -= 1,
+                    Incoming::Notice(it) if it.verb.ends_with("BLOCKED") => {
+                        self.alarms.fetch_add((it.verb == "BLOCKED").into(), Ordering::Relaxed);
+                    }
                     other => bail!("the publisher received {other:?}"),
                 }
             }
@@ -115,11 +130,10 @@ impl<'a> Load<'a> {
         match release {
             Release::Rewind => drop(Client::connect(address)?.line("REWIND queue:jobs")?),
             Release::Fork => queue = format!("fork{}", FORKS - 1),
-            Release::Later | Release::Scattered => {
-                // The due times of retries differ by the time that their nacks took.
-                let start_ms = self.due_ms + if release == Release::Later { 3_000 } else { 0 };
-                std::thread::sleep(Duration::from_millis(start_ms.saturating_sub(now_ms())));
-            }
+            // The due times of retries differ by the time that their nacks took.
+            Release::Later => sleep_until(self.due_ms + 3_000),
+            Release::Scattered => sleep_until(self.due_ms),
+            Release::Overdue => sleep_until(self.due_ms + self.scatter_ms() + 1_000),
             Release::AtOnce | Release::Sessions => {}
         }
         let mut seen = vec![false; usize::try_from(self.plan.messages)?];

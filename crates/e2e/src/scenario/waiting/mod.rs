@@ -23,13 +23,11 @@ use std::time::{Duration, Instant};
 const HEAP_BYTES_PER_MESSAGE: f64 = 2.0;
 const RESTART_WITHIN: Duration = Duration::from_secs(5);
 const LATE_WITHIN: Duration = Duration::from_secs(1);
-/// The most CPU time for draining delayed messages, as a multiple of that for ready ones.
-const DELAYED_CPU_FACTOR: f64 = 2.0;
 /// The time for snapshots and for the allocator, before the heap is measured.
 const REST: Duration = Duration::from_secs(3);
 
 /// What to do.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+#[derive(Clone, Debug, PartialEq, clap::Args)]
 pub struct Plan {
     /// Messages that wait in each state
     #[arg(long, default_value_t = 10_000_000)]
@@ -53,6 +51,9 @@ pub struct Plan {
     /// Messages per second that the machine can at least publish and nack. Delays are based on it
     #[arg(long, default_value_t = 150_000)]
     pub pace: u64,
+    /// The most CPU time for draining delayed messages, as a multiple of that for ready ones
+    #[arg(long, default_value_t = 2.0)]
+    pub delayed_factor: f64,
 }
 
 /// Measures the states one after another.
@@ -66,10 +67,10 @@ pub fn run(plan: &Plan, progress: &ProgressBar) -> Result<Figures> {
         let cpu = run.measure(&mut figures).with_context(|| run.failure())?;
         if state.name == "ready" {
             ready_cpu = Some(cpu);
-        } else if let Some(ready_cpu) = ready_cpu.filter(|_| state.release == Release::Scattered) {
+        } else if let Some(ready_cpu) = ready_cpu.filter(|_| state.waits_in.1 == "delayed") {
             let (name, factor) =
                 (run.name("drain CPU time, against ready"), cpu.div_duration_f64(ready_cpu));
-            figures.add(name, factor, "times", Some(DELAYED_CPU_FACTOR));
+            figures.add(name, factor, "times", Some(plan.delayed_factor));
         }
     }
     progress.finish_and_clear();
@@ -130,6 +131,9 @@ impl<'a> Run<'a> {
         #[expect(clippy::cast_precision_loss, reason = "a figure for people")]
         let growth = (large as f64 - small as f64) / (messages - messages / 10) as f64;
         figures.add(self.name("heap per message"), growth, "bytes", Some(HEAP_BYTES_PER_MESSAGE));
+        // A leader's copies of each batch can raise brief alarms under the default cap.
+        let alarms_max = (self.plan.nodes == 1).then_some(0);
+        figures.count(self.name("alarms"), *self.load.alarms.get_mut(), alarms_max);
         self.probe(figures, "")?;
         let peak = self.peak()?;
         (0..self.plan.nodes).for_each(|index| self.cluster[index].kill());

@@ -28,6 +28,8 @@ pub(super) enum Release {
     Later,
     /// They become due in a random order, while the consumer takes them.
     Scattered,
+    /// They become due in a random order, before the consumer starts.
+    Overdue,
     Rewind,
     /// The queue has been forked, and the last fork is consumed.
     Fork,
@@ -64,7 +66,7 @@ fn priority(number: u64) -> u64 {
     mix(number) % 10
 }
 
-pub(super) const STATES: [State; 13] = [
+pub(super) const STATES: [State; 14] = [
     READY,
     State {
         name: "retried",
@@ -74,6 +76,7 @@ pub(super) const STATES: [State; 13] = [
         ..READY
     },
     State { name: "delayed", waits_in: ("jobs", "delayed"), release: Release::Scattered, ..READY },
+    State { name: "overdue", waits_in: ("jobs", "delayed"), release: Release::Overdue, ..READY },
     State {
         name: "expiring",
         options: |number| format!(" ttl:{}", 86_400_000 + mix(number) % 86_400_000),
