@@ -256,7 +256,7 @@ impl ShardSession {
             return Some(Finding::new(sentence, format!("courant resume {place}")));
         }
         let engine = &self.shard.lock().engine;
-        let id = engine.queue_of(self.id, Operation::Inspect, name).ok()?;
+        let id = engine.sample_queue(self.id, name).ok()?.id;
         let sentence = "No messages are delivered until the purge of the queue has ended.";
         engine.is_purging(id).then(|| Finding::new(sentence, format!("courant show {place}")))
     }
@@ -264,7 +264,7 @@ impl ShardSession {
     /// Returns a sentence if the queue has no memory for another delivery or ordering key.
     fn explain_memory_limit(&self, name: &str, consumers: &[SubscriptionReport]) -> Option<String> {
         let engine = &self.shard.lock().engine;
-        let id = engine.queue_of(self.id, Operation::Inspect, name).ok()?;
+        let id = engine.sample_queue(self.id, name).ok()?.id;
         let is_limited = |consumer: &SubscriptionReport| match &consumer.listening {
             Listening::Queue(it) => !consumer.is_busy() && engine.is_at_lease_limit(id, it.open),
             Listening::Live(..) => false,
@@ -289,11 +289,7 @@ impl ShardSession {
         let sampled = self.current_row(name)?.queue;
         let (left, discarded) = (sampled.counts.left, sampled.failures.discarded);
         let causes = [Cause::MaxAttempts, Cause::Rejected, Cause::Expired, Cause::Overflow];
-        let unmoved = {
-            let engine = &self.shard.lock().engine;
-            let id = engine.queue_of(self.id, Operation::Inspect, name);
-            id.map_or(0, |id| engine.unmoved_dead_letters(id))
-        };
+        let unmoved = self.shard.lock().engine.unmoved_dead_letters(sampled.id);
         let dead = causes.map(|it| left.of(it)).iter().sum::<u64>();
         let dead = dead.saturating_sub(discarded + unmoved);
         if unmoved > 0 {

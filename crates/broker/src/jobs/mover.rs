@@ -23,7 +23,7 @@ use courant_engine::{
     dead_letter_queue,
 };
 use courant_storage::{Purpose, ReadError, Urgency};
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 /// The longest sleep while there is nothing to move.
@@ -31,17 +31,27 @@ const IDLE: Duration = Duration::from_millis(500);
 /// The sleep while dead letters from before the last start are being found. Until then, they count
 /// as ready.
 const CATCHING_UP: Duration = Duration::from_millis(2);
+/// A queue gets a warning if none of its dead letters could be taken for this long.
+const STALL: Duration = Duration::from_secs(2);
 /// The interval at which the warnings about a queue repeat.
 const WARN_EVERY: Duration = Duration::from_mins(1);
 
-/// The queues about which a warning was logged since a recent time.
+#[derive(PartialEq, Eq, Hash)]
+enum Warning {
+    Unroutable,
+    OverLimit,
+    TooManyWait,
+}
+
+/// The warnings that were logged since a recent time.
 #[derive(Default)]
-struct Warnings(Option<(Stopwatch, HashSet<QueueId>)>);
+struct Warnings(Option<(Stopwatch, HashSet<(QueueId, Warning)>)>);
 
 impl Warnings {
-    fn is_due(&mut self, queue: QueueId) -> bool {
+    fn is_due(&mut self, queue: QueueId, warning: Warning) -> bool {
         self.0.take_if(|(since, _)| since.passed() >= WARN_EVERY);
-        self.0.get_or_insert_with(|| (Stopwatch::start(), HashSet::new())).1.insert(queue)
+        let (_, logged) = self.0.get_or_insert_with(|| (Stopwatch::start(), HashSet::new()));
+        logged.insert((queue, warning))
     }
 }
 
@@ -51,6 +61,8 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
     let (mut is_behind, mut pause) = (true, PAUSE);
     let mut crossing = Crossing::of(shard);
     let mut warnings = Warnings::default();
+    // The queues from which no dead letter can be taken, and since when.
+    let mut stalled: HashMap<QueueId, Stopwatch> = HashMap::new();
     while !shutdown.park(pause) {
         is_behind = is_behind && shard.find_dead();
         while !shutdown.is_requested() {
@@ -62,8 +74,13 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
                 for (queue, (count, bytes)) in loads {
                     let _ =
                         shard.update(|it| it.engine.note_waiting_dead_letters(queue, count, bytes));
-                    if waiting.room(queue, 0, shard.memory_limit()) == 0 && warnings.is_due(queue) {
-                        shard.warn_of_full_destination(queue);
+                    if shard.room_for_dead(queue, &waiting, crossing.as_ref()) > 0 {
+                        stalled.remove(&queue);
+                    } else if stalled.entry(queue).or_insert_with(Stopwatch::start).passed()
+                        >= STALL
+                        && warnings.is_due(queue, Warning::TooManyWait)
+                    {
+                        shard.warn_of_waiting(queue);
                     }
                 }
                 tried = Stopwatch::start();
@@ -77,6 +94,7 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
                 break;
             }
             for next in dead {
+                stalled.remove(&next.queue);
                 waiting.offer(next, &mut |it, paused| {
                     shard.try_move(it, paused, crossing.as_mut(), &mut warnings)
                 });
@@ -95,9 +113,12 @@ impl Shard {
         self.update(|state| state.engine.find_dead(&mut state.effects)).unwrap_or(false)
     }
 
+    fn room_for_dead(&self, id: QueueId, waiting: &Waiting, crossing: Option<&Crossing>) -> usize {
+        waiting.room(id, crossing.map_or(0, |it| it.count(id)), self.memory_limit())
+    }
+
     fn take_dead(&self, waiting: &Waiting, crossing: Option<&Crossing>) -> Vec<Leaving> {
-        let limit = self.memory_limit();
-        let room = |queue| waiting.room(queue, crossing.map_or(0, |it| it.count(queue)), limit);
+        let room = |queue| self.room_for_dead(queue, waiting, crossing);
         let taken = self.update(|state| {
             if state.is_closing {
                 Vec::new()
@@ -108,14 +129,14 @@ impl Shard {
         taken.unwrap_or_default()
     }
 
-    fn warn_of_full_destination(&self, queue: QueueId) {
+    fn warn_of_waiting(&self, queue: QueueId) {
         let Some(name) = self.lock().engine.policies_of(queue).map(|it| it.0.clone()) else {
             return;
         };
         tracing::warn!(
-            from = name.as_str(),
-            "too many dead letters or delayed messages wait for a full queue, so later ones with \
-             other routing keys wait too; consume that queue or raise its limit"
+            queue = name.as_str(),
+            "too many dead letters or delayed messages wait for their destination, so later ones \
+             with other routing keys wait too; check whether it is full, or on a stopped shard"
         );
     }
 
@@ -140,7 +161,7 @@ impl Shard {
         });
         match moved {
             Ok(Ok(())) => {
-                if leaving.is_unroutable && warnings.is_due(leaving.queue) {
+                if leaving.is_unroutable && warnings.is_due(leaving.queue, Warning::Unroutable) {
                     tracing::warn!(
                         queue = death.queue.as_str(),
                         kept_in = dead_letter_queue(death.queue.as_str()),
@@ -153,7 +174,7 @@ impl Shard {
             Ok(Err(refusal)) | Err(refusal) if may_pass(refusal) => Err(group),
             // `NAME/dead` is the last resort, so a quota or a size limit only delays the move.
             Ok(Err(refusal)) if death.is_own && self.lock().engine.must_keep(leaving) => {
-                if warnings.is_due(leaving.queue) {
+                if warnings.is_due(leaving.queue, Warning::OverLimit) {
                     tracing::warn!(
                         queue = death.queue.as_str(),
                         to = dead_letter_queue(death.queue.as_str()),

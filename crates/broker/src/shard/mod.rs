@@ -391,7 +391,15 @@ impl Shard {
             });
             let more = more || state.engine.drop_overflow(now_ms, &mut state.effects);
             state.move_effects(self, touched);
-            if !more {
+            if more {
+                continue;
+            }
+            if !state.engine.has_settles() || !state.settle_pace.is_due(now_ms) {
+                break;
+            }
+            self.flush_settles(state);
+            // A queue that has waited for this write delivers again.
+            if state.engine.has_settles() || state.engine.dirty() == 0 {
                 break;
             }
         }
@@ -400,9 +408,6 @@ impl Shard {
         }
         if state.engine.has_dead() {
             self.mover.wake();
-        }
-        if state.engine.has_settles() && state.settle_pace.is_due(now_ms) {
-            self.flush_settles(state);
         }
         if self.routes.changes() != state.engine.generations().changes() {
             self.routes.follow(state.engine.generations());

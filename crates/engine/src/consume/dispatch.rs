@@ -76,7 +76,7 @@ impl Engine {
             Hands { left, sessions, subscriptions, leases, alarms, now_ms, suspect_below, reads };
         let Some(queue) = self.queues.all.get_mut(&id) else { return };
         queue.filed &= !(Need::Turn as u8);
-        if queue.policies.paused || is_purging || queue.waits_for_log() {
+        if queue.policies.paused || is_purging || queue.has_many_unwritten_reasons() {
             return;
         }
         while !hands.left.is_spent() {

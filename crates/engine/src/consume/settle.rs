@@ -569,7 +569,6 @@ impl Engine {
                 queue.write(volatile.now_ms, |record| write(number(), record));
             });
         }
-        unwritten.append(&mut queues.lists.unwritten);
         queues.lists.unwritten = unwritten;
         for id in volatile.ended.drain(..) {
             // That of a queue that is gone meanwhile ended with it.

@@ -57,11 +57,6 @@ impl Engine {
         queue: QueueId,
         options: SubscribeOptions,
     ) -> Result<SubscriptionId, Refusal> {
-        // Its deliveries outlive the request, so the one that every subscription may have would
-        // add up without a limit.
-        if self.is_at_lease_limit(queue, 1) {
-            return Err(Refusal::TooManyDeliveries);
-        }
         let id = self.subscribe(session, queue, options)?;
         if let Some(subscription) = self.volatile.subscriptions.get_mut(id.0) {
             subscription.is_passing = true;

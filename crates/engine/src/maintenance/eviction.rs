@@ -15,7 +15,7 @@ use crate::queue::{Need, Queue};
 use crate::state::queues::Queues;
 use std::cmp::Reverse;
 
-/// The entries that chunks keep take up to this part of the budget, once for timers and once for
+/// The entries that chunks keep take about this part of the budget, once for timers and once for
 /// consumers.
 const KEPT_SHARES: u64 = 4;
 /// Loads may add this part of the budget before the next eviction.
@@ -91,6 +91,14 @@ impl Engine {
         self.queues
             .get(id)
             .is_some_and(|it| self.volatile.leases.allowance(unacked, it.leased) == 0)
+    }
+
+    /// Like [`Self::is_at_lease_limit`], for a request whose deliveries outlive its subscription.
+    /// It counts all unacked messages of the queue as its own, or a series of such requests could
+    /// add deliveries without a limit.
+    pub fn is_at_claim_limit(&self, id: QueueId) -> bool {
+        let unacked = self.queues.get(id).map_or(0, |it| it.leased);
+        self.is_at_lease_limit(id, u32::try_from(unacked).unwrap_or(u32::MAX))
     }
 
     /// Shares the memory for ordering keys among the queues that use any. `key_bytes_max` is for

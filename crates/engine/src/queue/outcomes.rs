@@ -285,10 +285,10 @@ impl Queue {
         }
     }
 
-    /// Returns true if consumers fail messages faster than the log takes their reasons. Nacks
+    /// Returns true if consumers fail messages faster than the WAL takes their reasons. Nacks
     /// cannot wait, so the next deliveries do.
     #[inline]
-    pub(crate) fn waits_for_log(&self) -> bool {
+    pub(crate) fn has_many_unwritten_reasons(&self) -> bool {
         self.unwritten_reason_bytes >= UNWRITTEN_REASON_BYTES_MAX
     }
 
@@ -319,7 +319,7 @@ impl Queue {
         if self.came_back.is_empty() {
             return;
         }
-        if self.waits_for_log() {
+        if self.has_many_unwritten_reasons() {
             self.needs(Need::Turn);
         }
         self.unwritten_reason_bytes = 0;

@@ -119,10 +119,15 @@ fn explain_names_the_limit_on_ordering_keys() {
 
 #[test]
 fn unacked_messages_share_a_limit_that_starves_nobody() {
-    const LIMIT: u64 = 96 * MIB;
+    const LIMIT: u64 = 112 * MIB;
     const SHARED: u64 = LIMIT / 8 / 128;
+    const IDLE: u64 = SHARED / 2 / 256;
     let broker = Broker::launched(|it| it.http().with("COURANT_LIMITS_MEMORY_MAX_BYTES", &LIMIT));
-    broker.client().lines("DECLARE queue:jobs\nDECLARE queue:other").unwrap();
+    let mut admin = broker.client();
+    admin.lines("DECLARE queue:jobs\nDECLARE queue:other\nDECLARE queue:fresh").unwrap();
+    (0..IDLE).for_each(|number| drop(admin.line(&format!("DECLARE queue:idle{number}")).unwrap()));
+    fill(&broker, IDLE * 256, |number| format!("queue:idle{}", number / 256));
+    fill(&broker, 2, |_| "queue:fresh".into());
     fill(&broker, 1_000, |_| "queue:other".into());
     fill(&broker, 2 * SHARED, |_| "queue:jobs".into());
     let take =
@@ -141,6 +146,10 @@ fn unacked_messages_share_a_limit_that_starves_nobody() {
     let mut http = Http::connect(broker.server().http_address().unwrap()).unwrap();
     let claim = http.call("POST /v1/queues/other/claim", "").unwrap();
     assert_eq!(claim.status, 429);
+    // Once the reserves are used up too, a queue without unacked messages can still be claimed.
+    let _idle: Vec<_> = (0..IDLE).map(|number| subscriber(&format!("idle{number}"), 1)).collect();
+    let claims = [(); 2].map(|()| http.call("POST /v1/queues/fresh/claim", "").unwrap().status);
+    assert_eq!(claims, [200, 429]);
     broker.done("pause queue:jobs");
     drop(first);
     take(&mut other, 1_000 - 256);
@@ -179,6 +188,7 @@ fn dead_letters_wait_on_disk_for_a_full_destination_and_arrive_in_order() {
         until("all wait", || broker.done("explain queue:jobs").contains(&sentence));
     };
     all_wait(&broker);
+    until("the log warns", || broker.server().stderr().contains("too many dead letters"));
     // This is confirmed after the rejections are stored.
     broker.done("declare queue later");
     broker.kill();

@@ -35,6 +35,9 @@ impl ShardSession {
         let ready = Arc::clone(&receiver.ready);
         let (queue, subscription) = self.shard.update_with(&mut self.touched, |state| {
             let queue = state.engine.queue_of(self.id, Operation::Consume, name)?;
+            if state.engine.is_at_claim_limit(queue) {
+                return Err(Refusal::TooManyDeliveries);
+            }
             let subscription = state.engine.subscribe_in_passing(self.id, queue, options)?;
             state.tag(subscription, 0);
             state.receivers.insert(subscription, receiver);
