@@ -79,8 +79,8 @@ impl SegmentIndex {
         })
     }
 
-    /// Returns the range from the offset at which the search for a frame starts to the estimated end
-    /// of the frame. `None` if the segment has no frame with this seq.
+    /// Returns the range from the offset at which the search for a frame starts to the estimated
+    /// end of the frame. `None` if the segment has no frame with this seq.
     pub(crate) fn find(&self, lane: LaneId, seq: Seq) -> Option<Range<u64>> {
         let index = self.lanes.iter().find(|index| index.lane == lane)?;
         if seq > index.last {
