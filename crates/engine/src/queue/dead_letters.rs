@@ -3,6 +3,9 @@
 //! The first ones are listed in the order of their deaths, within limits for the queue and for all
 //! queues together. Later ones are *parked*: they only get a state, so their entries can leave
 //! memory. They follow in the order of the queue.
+//!
+//! Expiry waits while the mover works through parked letters. Scattered deadlines would otherwise
+//! park a few letters in every chunk, and the search would keep returning to the first chunks.
 
 use super::chunk::states::{State, StateSet};
 use super::chunks::{Entry, Next, Position};
@@ -21,6 +24,8 @@ const SHARED_BYTES_MAX: usize = 4 << 20;
 const LISTED_MIN: usize = 32;
 /// The interval at which parked messages are checked while a page or a record is on its way.
 const RETRY_MS: u64 = 50;
+/// Expiry stops waiting if no parked letter has been listed for this long.
+const STALLED_MS: u64 = 500;
 
 #[derive(Debug, Default)]
 pub(crate) struct DeadLetterList {
@@ -35,6 +40,8 @@ pub(crate) struct DeadLetterList {
     /// The latest deadline of a message that was parked because it had expired.
     expired_ms: u64,
     pub(super) retry_ms: u64,
+    /// The time at which the mover counts as stalled, unless another parked letter is listed.
+    stalled_ms: u64,
 }
 
 impl DeadLetterList {
@@ -76,6 +83,11 @@ impl DeadLetterList {
         let bytes = self.listed.iter().take(count).map(Leaving::memory_bytes).sum();
         self.shared_bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.listed.drain(..count)
+    }
+
+    /// Returns the time until which expiry waits for the mover.
+    pub(super) fn expiry_paused_until_ms(&self) -> u64 {
+        if self.parked > 0 { self.stalled_ms } else { 0 }
     }
 
     /// Returns when more parked messages can be listed.
@@ -157,6 +169,7 @@ impl Queue {
             let dead = &mut self.dead;
             dead.push(leaving);
             (dead.parked, dead.parked_from) = (dead.parked - 1, entry.position.after());
+            dead.stalled_ms = now_ms + STALLED_MS;
             self.needs(Need::Mover);
         }
         self.dead.retry_ms = 0;

@@ -22,8 +22,9 @@ use std::collections::BTreeSet;
 const STALE_MAX: usize = 64;
 /// The interval at which a queue checks the page that it waits for.
 const AWAIT_MS: u64 = 1_000;
-/// Rounds are a millisecond apart for this many chunks, up to a limit.
+/// The pause between rounds grows by a millisecond for this many chunks.
 const CHUNKS_PER_MS: u64 = 16;
+/// The longest pause between rounds.
 const INTERVAL_MS_MAX: u64 = 200;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -250,6 +250,41 @@ fn dead_letters_stay_in_order_while_their_chunks_are_loaded() {
 }
 
 #[test]
+fn scattered_deadlines_leave_no_dead_letter_behind_while_the_mover_is_slow() {
+    const COUNT: u64 = 16 * 4096;
+    let mut bench = Bench::new(QueueOptions { max_attempts: Some(1), ..QueueOptions::default() });
+    // 64 messages expire in each millisecond, and the mover takes half as many.
+    let deadlines = (0..COUNT).map(|number| NOW + 1 + number * 7919 % 1024);
+    let deadlines: BTreeMap<_, _> = deadlines.map(|at_ms| (bench.publish(at_ms), at_ms)).collect();
+    let (mut moved, mut now_ms, mut overtaken_by_ms, mut latest_ms) = (0, NOW, 0, 0);
+    while moved < COUNT {
+        now_ms += 10;
+        bench.expire(now_ms);
+        for letter in bench.engine.take_dead(&|_| 320, &mut bench.effects) {
+            latest_ms = deadlines[&letter.seq].max(latest_ms);
+            overtaken_by_ms = (latest_ms - deadlines[&letter.seq]).max(overtaken_by_ms);
+            moved += 1;
+        }
+    }
+    assert!(overtaken_by_ms < 600, "overtaken by a letter that expired {overtaken_by_ms} ms later");
+}
+
+#[test]
+fn messages_keep_expiring_after_the_mover_has_stalled() {
+    let mut bench = Bench::new(QueueOptions { max_attempts: Some(1), ..QueueOptions::default() });
+    (0..5 * 4096).for_each(|_| _ = bench.publish(NOW + 10));
+    bench.publish(NOW + 20);
+    bench.expire(NOW + 10);
+    for _ in 0..20 {
+        bench.engine.take_dead(&|_| 256, &mut bench.effects);
+    }
+    bench.expire(NOW + 20);
+    assert_eq!(bench.ready(), 1, "the mover is working");
+    bench.expire(NOW + 1_000);
+    assert_eq!(bench.ready(), 0);
+}
+
+#[test]
 fn a_queue_that_nobody_uses_goes() {
     let options = QueueOptions { expires_ms: Some(60_000), ..QueueOptions::default() };
     let mut bench = Bench::new(options);
