@@ -202,7 +202,9 @@ impl World {
             if all.iter().any(is_taken) {
                 return;
             }
-            all.push(Incident { kind, server, shard, is_active: true, recovered_at_ms: None });
+            let (started_at_ms, recovered_at_ms) = (now_ms(), None);
+            let is_active = true;
+            all.push(Incident { kind, server, shard, is_active, started_at_ms, recovered_at_ms });
             all.len() - 1
         };
         let name = &self.servers[server].name;

@@ -39,6 +39,7 @@ pub(super) struct Incident {
     pub(super) server: usize,
     pub(super) shard: u16,
     pub(super) is_active: bool,
+    pub(super) started_at_ms: u64,
     pub(super) recovered_at_ms: Option<u64>,
 }
 
@@ -85,7 +86,16 @@ impl Incidents {
 
     /// Returns true if a client can have noticed a fault of the given kinds since a time.
     pub(crate) fn has_any_since(&self, ms: u64, counts: impl Fn(FaultKind) -> bool) -> bool {
-        self.since(ms).iter().any(|it| counts(it.kind))
+        self.has_any_within(ms..=u64::MAX, counts)
+    }
+
+    /// Like [`Self::has_any_since`], without the faults that began after the period.
+    pub(crate) fn has_any_within(
+        &self,
+        ms: std::ops::RangeInclusive<u64>,
+        counts: impl Fn(FaultKind) -> bool,
+    ) -> bool {
+        self.since(*ms.start()).iter().any(|it| it.started_at_ms <= *ms.end() && counts(it.kind))
     }
 
     /// Returns the number of faults of one kind in the whole run.

@@ -250,9 +250,13 @@ impl Ledger {
         };
         // So does dropping a job, which is then marked when it arrives.
         let dropped_ms = first.delivery.at_ms.saturating_sub(NOTICE_MS_MAX);
+        let follows_crash = |it: &Attempt| {
+            let period = dropped_ms..=it.delivery.at_ms;
+            it.delivery.is_flagged
+                && world.incidents.has_any_within(period, FaultKind::ends_brokers)
+        };
         let is_lost_drop = earlier.may_expire_or_overflow(script)
-            && world.incidents.has_any_since(dropped_ms, FaultKind::ends_brokers)
-            && earlier.attempts.iter().find(is_late).is_some_and(|it| it.delivery.is_flagged);
+            && earlier.attempts.iter().find(is_late).is_some_and(follows_crash);
         let is_excused =
             earlier.may_be_canceled || is_lost_drop || earlier.attempts.iter().any(is_lost_ack);
         if !may_be_gone && !earlier.attempts.iter().any(is_done) || comes_again && !is_excused {
