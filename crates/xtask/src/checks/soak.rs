@@ -139,7 +139,7 @@ const TIMED: &[Step] = &[
         name: "waiting",
         about: "10 million messages in each state, under a memory cap",
         // Scattered delays miss their goal of 2, so this limit only detects regressions.
-        run: |_| campaign("waiting --delayed-factor 3.5"),
+        run: |_| campaign("waiting --scattered-factor 3.5"),
     },
     Step {
         name: "waiting-cluster",

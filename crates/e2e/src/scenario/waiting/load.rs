@@ -2,9 +2,10 @@
 
 use super::Plan;
 use super::states::{FORKS, Release, State, Worker};
-use crate::client::{Client, Incoming, Message};
+use crate::client::{Client, Incoming, Message, field};
 use crate::random::mix;
 use crate::traffic::{append_body, number_of};
+use crate::watch;
 use anyhow::{Context as _, Result, bail, ensure};
 use indicatif::ProgressBar;
 use std::collections::HashMap;
@@ -12,7 +13,6 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 /// The messages of one write, and of one ack.
@@ -41,15 +41,13 @@ pub(super) struct Load<'a> {
     pub(super) due_ms: u64,
     /// The consumer whose unacked messages block the others.
     holder: Option<Client>,
-    /// The number of alarms that have blocked the publisher.
-    pub(super) alarms: AtomicU64,
 }
 
 impl<'a> Load<'a> {
     pub(super) fn new(plan: &'a Plan, state: &'a State, progress: &'a ProgressBar) -> Self {
         let speedup = if state.worker == Worker::None { 2 } else { 1 };
         let due_ms = now_ms() + MARGIN_MS + plan.messages * 1000 / plan.pace / speedup;
-        Self { plan, state, progress, due_ms, holder: None, alarms: AtomicU64::new(0) }
+        Self { plan, state, progress, due_ms, holder: None }
     }
 
     /// Returns the due time of a message that is published with a delay.
@@ -98,7 +96,7 @@ impl<'a> Load<'a> {
         let (queue, bytes) = (self.state.queue.0, self.plan.body_bytes);
         for number in numbers.clone() {
             write!(out, "PUB queue:{queue}{}", (self.state.options)(number))?;
-            if matches!(self.state.release, Release::Scattered | Release::Overdue) {
+            if self.state.is_scattered() {
                 write!(out, " deliver_at:{}", self.scattered_ms(number))?;
             }
             let (is_last, ends_burst) = (number + 1 == numbers.end, (number + 1) % BURST == 0);
@@ -114,9 +112,6 @@ impl<'a> Load<'a> {
             while waiting > if is_last { 0 } else { WINDOW } {
                 match client.incoming(PATIENCE)? {
                     Incoming::Ok(_) => waiting -= 1,
-                    Incoming::Notice(it) if it.verb.ends_with("BLOCKED") => {
-                        self.alarms.fetch_add((it.verb == "BLOCKED").into(), Ordering::Relaxed);
-                    }
                     other => bail!("the publisher received {other:?}"),
                 }
             }
@@ -125,7 +120,8 @@ impl<'a> Load<'a> {
     }
 
     /// Consumes all messages, and verifies that each arrives once, in order and not early.
-    pub(super) fn drain(&self, address: SocketAddr) -> Result<()> {
+    /// Returns the greatest lateness, if they become due during the drain.
+    pub(super) fn drain(&self, address: SocketAddr) -> Result<Option<Duration>> {
         let (mut queue, release) = (self.state.waits_in.0.to_owned(), self.state.release);
         match release {
             Release::Rewind => drop(Client::connect(address)?.line("REWIND queue:jobs")?),
@@ -133,11 +129,14 @@ impl<'a> Load<'a> {
             // The due times of retries differ by the time that their nacks took.
             Release::Later => sleep_until(self.due_ms + 3_000),
             Release::Scattered => sleep_until(self.due_ms),
-            Release::Overdue => sleep_until(self.due_ms + self.scatter_ms() + 1_000),
+            Release::Overdue => {
+                sleep_until(self.due_ms + self.scatter_ms());
+                watch::wait_until(PATIENCE, || is_all_due(address).unwrap_or(false));
+            }
             Release::AtOnce | Release::Sessions => {}
         }
         let mut seen = vec![false; usize::try_from(self.plan.messages)?];
-        let mut ranks = HashMap::new();
+        let (mut ranks, mut late_ms) = (HashMap::new(), None);
         let mut check = |message: &Message| {
             let number = number_of(&message.body).context("a body is damaged")?;
             let is_repeated = std::mem::replace(&mut seen[usize::try_from(number)?], true);
@@ -147,7 +146,9 @@ impl<'a> Load<'a> {
                 self.progress.inc(BURST);
             }
             if release == Release::Scattered {
-                ensure!(now_ms() + 20 >= self.scattered_ms(number), "message {number} came early");
+                let (now_ms, due_ms) = (now_ms(), self.scattered_ms(number));
+                ensure!(now_ms + 20 >= due_ms, "message {number} came early");
+                late_ms = late_ms.max(Some(now_ms.saturating_sub(due_ms)));
                 return Ok(());
             }
             let (line, rank) = (self.state.order)(number);
@@ -156,8 +157,14 @@ impl<'a> Load<'a> {
         };
         // With a single key, each ack would cost a round trip.
         let ack = if self.state.worker == Worker::Hold(1) { "" } else { "ACK" };
-        consume(address, (&queue, self.plan.messages), &|| ack.into(), &mut check)
+        consume(address, (&queue, self.plan.messages), &|| ack.into(), &mut check)?;
+        Ok(late_ms.map(Duration::from_millis))
     }
+}
+
+fn is_all_due(address: SocketAddr) -> Result<bool> {
+    let fields = Client::connect(address)?.line("STATS queue:jobs")?;
+    Ok(field(&fields, "delayed").is_none_or(|count| count == "0"))
 }
 
 /// Takes messages, and settles them with a command. An empty command selects automatic acks.

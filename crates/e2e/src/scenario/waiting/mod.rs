@@ -21,6 +21,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 const HEAP_BYTES_PER_MESSAGE: f64 = 2.0;
+/// The most CPU time for draining delayed messages, as a multiple of that for ready ones.
+const CPU_FACTOR: f64 = 2.0;
 const RESTART_WITHIN: Duration = Duration::from_secs(5);
 const LATE_WITHIN: Duration = Duration::from_secs(1);
 /// The time for snapshots and for the allocator, before the heap is measured.
@@ -51,9 +53,10 @@ pub struct Plan {
     /// Messages per second that the machine can at least publish and nack. Delays are based on it
     #[arg(long, default_value_t = 150_000)]
     pub pace: u64,
-    /// The most CPU time for draining delayed messages, as a multiple of that for ready ones
-    #[arg(long, default_value_t = 2.0)]
-    pub delayed_factor: f64,
+    /// The most CPU time for draining messages with scattered due times, as a multiple of that for
+    /// ready ones
+    #[arg(long, default_value_t = CPU_FACTOR)]
+    pub scattered_factor: f64,
 }
 
 /// Measures the states one after another.
@@ -70,7 +73,8 @@ pub fn run(plan: &Plan, progress: &ProgressBar) -> Result<Figures> {
         } else if let Some(ready_cpu) = ready_cpu.filter(|_| state.waits_in.1 == "delayed") {
             let (name, factor) =
                 (run.name("drain CPU time, against ready"), cpu.div_duration_f64(ready_cpu));
-            figures.add(name, factor, "times", Some(plan.delayed_factor));
+            let max = if state.is_scattered() { plan.scattered_factor } else { CPU_FACTOR };
+            figures.add(name, factor, "times", Some(max));
         }
     }
     progress.finish_and_clear();
@@ -131,9 +135,6 @@ impl<'a> Run<'a> {
         #[expect(clippy::cast_precision_loss, reason = "a figure for people")]
         let growth = (large as f64 - small as f64) / (messages - messages / 10) as f64;
         figures.add(self.name("heap per message"), growth, "bytes", Some(HEAP_BYTES_PER_MESSAGE));
-        // A leader's copies of each batch can raise brief alarms under the default cap.
-        let alarms_max = (self.plan.nodes == 1).then_some(0);
-        figures.count(self.name("alarms"), *self.load.alarms.get_mut(), alarms_max);
         self.probe(figures, "")?;
         let peak = self.peak()?;
         (0..self.plan.nodes).for_each(|index| self.cluster[index].kill());
@@ -147,11 +148,16 @@ impl<'a> Run<'a> {
             Release::Sessions => {
                 sessions::drain(self.cluster[0].addresses.mqtt, messages, self.load.progress)?;
             }
-            _ => self.load.drain(self.address())?,
+            _ => {
+                if let Some(late) = self.load.drain(self.address())? {
+                    figures.time(self.name("late during the drain (most)"), late, None);
+                }
+            }
         }
         let cpu = self.cpu_time()?.saturating_sub(before);
         figures.time(self.name("drain CPU time"), cpu, None);
         figures.bytes(self.name("resident (most)"), peak.max(self.peak()?), None);
+        figures.count(self.name("alarms"), self.alarms(), Some(0));
         Ok(cpu)
     }
 
@@ -213,6 +219,11 @@ impl<'a> Run<'a> {
             std::thread::sleep(DELAY);
         }
         Ok(())
+    }
+
+    fn alarms(&self) -> u64 {
+        let logs = (0..self.plan.nodes).map(|index| self.cluster[index].log());
+        logs.map(|log| log.matches("alarm raised").count() as u64).sum()
     }
 
     fn peak(&self) -> Result<u64> {

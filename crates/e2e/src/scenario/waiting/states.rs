@@ -52,6 +52,12 @@ pub(super) struct State {
     pub(super) order: fn(u64) -> (u64, u64),
 }
 
+impl State {
+    pub(super) fn is_scattered(&self) -> bool {
+        matches!(self.release, Release::Scattered | Release::Overdue)
+    }
+}
+
 const READY: State = State {
     name: "ready",
     queue: ("jobs", ""),
