@@ -295,7 +295,7 @@ impl ShardSession {
         if unmoved > 0 {
             let sentence = format!(
                 "The queue still holds {}, which its counts do not include. Dead letters move \
-                 when their destination has capacity.",
+                 in the background, and wait while their destination is full.",
                 plural(unmoved, "dead letter", "dead letters")
             );
             all.push(Finding::new(sentence, format!("courant show {place}")));

@@ -1,7 +1,7 @@
 //! Turns the memory and disk alarms on and off. `alarm.rs` describes the thresholds.
 
-use crate::memory;
 use crate::memory::budget::Budget;
+use crate::memory::{self, Limited};
 use crate::shard::state::State;
 use crate::shard::{Shard, flush};
 use crate::stats::Stats;
@@ -25,8 +25,7 @@ const LIMIT_PERCENT: u64 = 70;
 #[derive(Debug, Clone, Copy, Default)]
 struct Found {
     used_bytes: u64,
-    /// The memory that a resource limit of the process counts, and that limit.
-    limited_bytes: Option<(u64, u64)>,
+    limited_bytes: Option<Limited>,
     /// `None` if the free space is unknown.
     free_bytes: Option<u64>,
     volume_bytes: u64,
@@ -126,11 +125,13 @@ impl Watch {
         let transient_bytes = shard.lock().transient.bytes();
         shard.measure_memory(self.budget.held());
         let held = shard.held_bytes(transient_bytes, self.budget.held());
-        let used_bytes = held.max(memory::resident_bytes().unwrap_or(0));
+        let limited_bytes = memory::limited_bytes();
+        let code_bytes = limited_bytes.map_or(0, |it| it.code);
+        let used_bytes = held.max(memory::resident_bytes().unwrap_or(0).saturating_sub(code_bytes));
         let space = shard.store.space();
         Found {
             used_bytes,
-            limited_bytes: memory::limited_bytes(),
+            limited_bytes,
             free_bytes: space.map(|it| it.available),
             volume_bytes: space.map_or(0, |it| it.total),
             is_full: shard.store.is_nearly_full(),
@@ -179,8 +180,7 @@ impl Watch {
         let is_short = is_below(alarms.is_below_disk_threshold(), found.free_bytes, least);
         let mut now = AlarmSet::default();
         let was_above = before.has(Alarm::Memory);
-        let is_near =
-            |(used, limit): (u64, u64)| is_above(was_above, used, limit / 100 * LIMIT_PERCENT);
+        let is_near = |it: Limited| is_above(was_above, it.used, it.limit / 100 * LIMIT_PERCENT);
         let is_low = is_above(was_above, found.used_bytes, max);
         let is_near_rlimit = !is_low && found.limited_bytes.is_some_and(is_near);
         self.shard.memory.is_near_rlimit.store(is_near_rlimit, Ordering::Relaxed);

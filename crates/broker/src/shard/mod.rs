@@ -399,7 +399,7 @@ impl Shard {
             }
             self.flush_settles(state);
             // A queue that has waited for this write delivers again.
-            if state.engine.has_settles() || state.engine.dirty() == 0 {
+            if state.engine.dirty() == 0 {
                 break;
             }
         }
