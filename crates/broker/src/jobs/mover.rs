@@ -15,6 +15,7 @@ use crate::message::amqp_extension::AmqpExtension;
 use crate::message::dead_letter::{Death, Letter};
 use crate::message::destination::{Target, name_of};
 use crate::message::envelope::{self, Envelope};
+use crate::platform::threads;
 use crate::shard::Shard;
 use crate::stats::Stats;
 use courant_engine::limits::TTL_MS_MAX;
@@ -22,7 +23,7 @@ use courant_engine::{
     Cause, DeadLetters, Header, Leaving, Properties, Publish, QueueId, Refusal, Value,
     dead_letter_queue,
 };
-use courant_storage::{Purpose, ReadError, Urgency};
+use courant_storage::{Purpose, ReadError, Ticket, Urgency};
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
@@ -31,6 +32,8 @@ const IDLE: Duration = Duration::from_millis(500);
 /// The sleep while dead letters from before the last start are being found. Until then, they count
 /// as ready.
 const CATCHING_UP: Duration = Duration::from_millis(2);
+/// The interval at which a full WAL is checked.
+const COMMIT_POLL: Duration = Duration::from_millis(1);
 /// A queue gets a warning if none of its dead letters could be taken for this long.
 const STALL: Duration = Duration::from_secs(2);
 /// The interval at which the warnings about a queue repeat.
@@ -316,7 +319,12 @@ impl Shard {
         moved: &Moved<'_>,
         how: Forwarding<'_>,
     ) -> Result<(), Refusal> {
-        match self.forward(leaving, moved, how) {
+        let committed = self.store.committed();
+        let mut forwarded = self.forward(leaving, moved, how);
+        if forwarded == Err(Refusal::TooManyInFlight) && self.await_commit_after(committed) {
+            forwarded = self.forward(leaving, moved, how);
+        }
+        match forwarded {
             Err(Refusal::NoSuchQueue) if death.is_own => {
                 self.declare_dead_letter_queue(leaving)?;
                 self.forward(leaving, moved, Forwarding::default())?;
@@ -325,6 +333,16 @@ impl Shard {
         }
         Stats::add(&self.stats.dead_lettered, u64::from(leaving.cause != Cause::Moved));
         Ok(())
+    }
+
+    /// Waits until a full WAL has committed more, which usually takes much less than the [`PAUSE`]
+    /// of a refused move. Returns false if it takes that long.
+    fn await_commit_after(&self, committed: Ticket) -> bool {
+        let started = Stopwatch::start();
+        while self.store.committed() == committed && started.passed() < PAUSE {
+            threads::sleep(COMMIT_POLL);
+        }
+        self.store.committed() != committed
     }
 
     /// Works like [`Self::body_of`], but an I/O error makes the move wait.
