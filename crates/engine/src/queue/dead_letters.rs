@@ -2,10 +2,10 @@
 //!
 //! The first ones are listed in the order of their deaths, within limits for the queue and for all
 //! queues together. Later ones are *parked*: they only get a state, so their entries can leave
-//! memory. They follow in the order of the queue.
+//! memory. They follow in *passes*, each in the order of the queue.
 //!
-//! Expiry waits while the mover works through parked letters. Scattered deadlines would otherwise
-//! park a few letters in every chunk, and the search would keep returning to the first chunks.
+//! A message that expires during a pass waits for the next one. Scattered deadlines park a few
+//! letters in every chunk, so the search would otherwise keep returning to the first chunks.
 
 use super::chunk::states::{State, StateSet};
 use super::chunks::{Entry, Next, Position};
@@ -15,6 +15,7 @@ use crate::delivery::Cause;
 use crate::effect::Effects;
 use crate::limits::CHUNK_ENTRIES;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -24,8 +25,27 @@ const SHARED_BYTES_MAX: usize = 4 << 20;
 const LISTED_MIN: usize = 32;
 /// The interval at which parked messages are checked while a page or a record is on its way.
 const RETRY_MS: u64 = 50;
-/// Expiry stops waiting if no parked letter has been listed for this long.
-const STALLED_MS: u64 = 500;
+/// The most parked messages that one step lists or skips.
+const SEARCH_MAX: usize = 4 * LISTED_MAX;
+
+/// A search for parked messages.
+#[derive(Debug, Default)]
+struct Pass {
+    positions: Range<Position>,
+    /// The latest deadline of the expired messages that belong to it.
+    expired_ms: u64,
+}
+
+impl Pass {
+    fn include(&mut self, position: Position) {
+        let Range { start, end } = self.positions;
+        self.positions = if start < end {
+            start.min(position)..end.max(position.after())
+        } else {
+            position..position.after()
+        };
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct DeadLetterList {
@@ -35,13 +55,10 @@ pub(crate) struct DeadLetterList {
     /// The number of letters that the mover has taken, and that wait for their destination.
     pub(crate) held_by_mover: u64,
     parked: u64,
-    /// No message is parked before this position.
-    parked_from: Position,
-    /// The latest deadline of a message that was parked because it had expired.
-    expired_ms: u64,
+    /// What is left of the current pass. Each parked message belongs to it or to the next.
+    pass: Pass,
+    next_pass: Pass,
     pub(super) retry_ms: u64,
-    /// The time at which the mover counts as stalled, unless another parked letter is listed.
-    stalled_ms: u64,
 }
 
 impl DeadLetterList {
@@ -85,9 +102,23 @@ impl DeadLetterList {
         self.listed.drain(..count)
     }
 
-    /// Returns the time until which expiry waits for the mover.
-    pub(super) fn expiry_paused_until_ms(&self) -> u64 {
-        if self.parked > 0 { self.stalled_ms } else { 0 }
+    /// Counts a message as parked. `expired_ms` is its deadline if it has expired, and otherwise 0.
+    fn park(&mut self, position: Position, expired_ms: u64) {
+        self.parked += 1;
+        self.next_pass.expired_ms = self.next_pass.expired_ms.max(expired_ms);
+        if position < self.pass.positions.end && expired_ms <= self.pass.expired_ms {
+            self.pass.positions.start = self.pass.positions.start.min(position);
+        } else {
+            self.next_pass.include(position);
+        }
+    }
+
+    fn start_next_pass(&mut self) {
+        let positions = std::mem::take(&mut self.next_pass.positions);
+        if positions.is_empty() {
+            self.parked = 0;
+        }
+        self.pass = Pass { positions, expired_ms: self.next_pass.expired_ms };
     }
 
     /// Returns when more parked messages can be listed.
@@ -113,14 +144,8 @@ impl Leaving {
 impl Queue {
     /// Passes a held message on to the mover.
     pub(super) fn push_dead_letter(&mut self, entry: &Entry, cause: Cause) {
-        let dead = &mut self.dead;
-        if self.id.is_durable() && (dead.parked > 0 || dead.is_full()) {
-            let from = if dead.parked == 0 { entry.position } else { dead.parked_from };
-            (dead.parked, dead.parked_from) = (dead.parked + 1, from.min(entry.position));
-            if cause == Cause::Expired {
-                let deadline_ms = self.stored.chunks.conditions(entry.position).deadline_ms;
-                dead.expired_ms = dead.expired_ms.max(deadline_ms);
-            }
+        if self.id.is_durable() && (self.dead.parked > 0 || self.dead.is_full()) {
+            self.dead.park(entry.position, self.expired_ms(entry, cause));
             self.stored.chunks.set_state(entry.position, State::Dead);
         } else {
             self.dead.push(self.leaving(entry, cause));
@@ -153,33 +178,51 @@ impl Queue {
             return;
         }
         self.dead.retry_ms = now_ms + RETRY_MS;
-        while self.dead.parked > 0 && !self.dead.is_full() {
-            let entry = match self.stored.chunks.next_in(&StateSet::DEAD, self.dead.parked_from) {
-                // The consumer's reason is in that record.
-                Next::Entry(entry) if self.unrecorded.contains_key(&entry.seq) => return,
-                Next::Entry(entry) => entry,
-                Next::Cold(absent) => return self.ask(&absent, &mut effects.wanted),
-                Next::None => {
-                    self.dead.parked = 0;
-                    break;
+        for _ in 0..SEARCH_MAX {
+            if self.dead.parked == 0 || self.dead.is_full() {
+                self.dead.retry_ms = 0;
+                return;
+            }
+            let Range { start, end } = self.dead.pass.positions;
+            match self.stored.chunks.next_in(&StateSet::DEAD, start) {
+                Next::Entry(entry) if entry.position < end => {
+                    // The consumer's reason is in that record.
+                    if self.unrecorded.contains_key(&entry.seq) {
+                        return;
+                    }
+                    self.unpark(&entry);
                 }
-            };
-            self.stored.chunks.set_state(entry.position, State::Held);
-            let leaving = self.leaving(&entry, self.cause_of_parked(&entry));
-            let dead = &mut self.dead;
-            dead.push(leaving);
-            (dead.parked, dead.parked_from) = (dead.parked - 1, entry.position.after());
-            dead.stalled_ms = now_ms + STALLED_MS;
-            self.needs(Need::Mover);
+                Next::Cold(absent) if absent.position < end => {
+                    return self.ask(&absent, &mut effects.wanted);
+                }
+                _ => self.dead.start_next_pass(),
+            }
         }
-        self.dead.retry_ms = 0;
+    }
+
+    /// Lists a parked message, unless it belongs to the next pass.
+    fn unpark(&mut self, entry: &Entry) {
+        let cause = self.cause_of_parked(entry);
+        self.dead.pass.positions.start = entry.position.after();
+        if self.expired_ms(entry, cause) > self.dead.pass.expired_ms {
+            return self.dead.next_pass.include(entry.position);
+        }
+        self.stored.chunks.set_state(entry.position, State::Held);
+        self.dead.push(self.leaving(entry, cause));
+        self.dead.parked -= 1;
+        self.needs(Need::Mover);
+    }
+
+    /// Returns the deadline of a dead letter if it has expired, and otherwise 0.
+    fn expired_ms(&self, entry: &Entry, cause: Cause) -> u64 {
+        if cause == Cause::Expired { self.conditions_of(entry.position).deadline_ms } else { 0 }
     }
 
     fn cause_of_parked(&self, entry: &Entry) -> Cause {
         let (past, has) = (self.past_of(entry.seq), self.conditions_of(entry.position));
         match self.cause_of_death(past.attempts.failed) {
             Some(cause) => cause,
-            None if has.deadline_ms <= self.dead.expired_ms => Cause::Expired,
+            None if has.deadline_ms <= self.dead.next_pass.expired_ms => Cause::Expired,
             // `max_attempts` has been raised since.
             None if past.attempts.failed > 0 && !self.is_limited => Cause::MaxAttempts,
             None => Cause::Overflow,

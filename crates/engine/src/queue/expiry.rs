@@ -47,11 +47,6 @@ impl Queue {
         }
     }
 
-    /// Returns the time of the next scan for expired messages.
-    pub(super) fn next_expiry_ms(&self) -> u64 {
-        self.deadlines.first_ms().max(self.dead.expiry_paused_until_ms())
-    }
-
     /// Does a part of the work whose time has come.
     pub(crate) fn expire(&mut self, (now_ms, left): (u64, &mut usize), effects: &mut Effects) {
         *left -= 1;
@@ -60,7 +55,7 @@ impl Queue {
         self.forget((now_ms, left), effects);
         self.end_limits(now_ms);
         self.unpark_dead_letters(now_ms, effects);
-        if self.next_expiry_ms() > now_ms || *left == 0 {
+        if self.deadlines.first_ms() > now_ms || *left == 0 {
             return;
         }
         let has_live_head = self.expires_at_head() && self.next(now_ms, effects).is_some();

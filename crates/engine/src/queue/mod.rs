@@ -367,7 +367,8 @@ impl Queue {
     /// When it has to be looked at next.
     pub(crate) fn next_timer(&self) -> u64 {
         let turns = self.fair.as_ref().map_or(NEVER, |fair| fair.next_ms());
-        let messages = self.delays.first_ms().min(self.next_expiry_ms()).min(self.dead.next_ms());
+        let messages =
+            self.delays.first_ms().min(self.deadlines.first_ms()).min(self.dead.next_ms());
         messages.min(self.disuse.look_ms).min(self.retention.at_ms).min(turns)
     }
 

@@ -249,39 +249,39 @@ fn dead_letters_stay_in_order_while_their_chunks_are_loaded() {
     assert!(dead == sent, "{} dead letters, the first is {:?}", dead.len(), dead.first());
 }
 
-#[test]
-fn scattered_deadlines_leave_no_dead_letter_behind_while_the_mover_is_slow() {
-    const COUNT: u64 = 16 * 4096;
+/// Publishes a message for each deadline, and moves 16 dead letters per millisecond. Returns the
+/// index of each message with the time of its move.
+fn move_slowly(deadlines: &[u64]) -> Vec<(usize, u64)> {
     let mut bench = Bench::new(QueueOptions { max_attempts: Some(1), ..QueueOptions::default() });
-    // 64 messages expire in each millisecond, and the mover takes half as many.
-    let deadlines = (0..COUNT).map(|number| NOW + 1 + number * 7919 % 1024);
-    let deadlines: BTreeMap<_, _> = deadlines.map(|at_ms| (bench.publish(at_ms), at_ms)).collect();
-    let (mut moved, mut now_ms, mut overtaken_by_ms, mut latest_ms) = (0, NOW, 0, 0);
-    while moved < COUNT {
-        now_ms += 10;
+    let seqs: Vec<_> = deadlines.iter().map(|at_ms| bench.publish(*at_ms)).collect();
+    let mut moved = Vec::new();
+    for now_ms in (NOW..NOW + 10_000).step_by(10) {
         bench.expire(now_ms);
-        for letter in bench.engine.take_dead(&|_| 320, &mut bench.effects) {
-            latest_ms = deadlines[&letter.seq].max(latest_ms);
-            overtaken_by_ms = (latest_ms - deadlines[&letter.seq]).max(overtaken_by_ms);
-            moved += 1;
-        }
+        let letters = bench.engine.take_dead(&|_| 160, &mut bench.effects);
+        moved.extend(letters.iter().map(|it| (seqs.binary_search(&it.seq).unwrap(), now_ms)));
+        assert!(deadlines.iter().any(|it| *it + 100 > now_ms) || bench.ready() == 0);
     }
-    assert!(overtaken_by_ms < 600, "overtaken by a letter that expired {overtaken_by_ms} ms later");
+    assert_eq!(moved.len(), deadlines.len());
+    moved
 }
 
 #[test]
-fn messages_keep_expiring_after_the_mover_has_stalled() {
-    let mut bench = Bench::new(QueueOptions { max_attempts: Some(1), ..QueueOptions::default() });
-    (0..5 * 4096).for_each(|_| _ = bench.publish(NOW + 10));
-    bench.publish(NOW + 20);
-    bench.expire(NOW + 10);
-    for _ in 0..20 {
-        bench.engine.take_dead(&|_| 256, &mut bench.effects);
+fn dead_letters_near_the_tail_do_not_wait_for_all_that_expire_later() {
+    // 20 messages expire in each millisecond, so the mover ends a second behind.
+    let deadlines: Vec<_> = (0..20 * 4096).map(|number| NOW + 1 + number * 7919 % 4096).collect();
+    let moved = move_slowly(&deadlines);
+    let late_ms = moved.iter().map(|(index, at_ms)| at_ms - deadlines[*index]).max().unwrap();
+    assert!(late_ms < 1_600, "a dead letter was {late_ms} ms late");
+}
+
+#[test]
+fn dead_letters_with_the_same_ttl_stay_in_order_beside_those_with_another() {
+    let ttl_ms = |number: usize| [1, 1, 1_500][number % 3];
+    let deadlines: Vec<_> = (0..20 * 4096).map(|it| NOW + it as u64 / 200 + ttl_ms(it)).collect();
+    let mut last = [None; 3];
+    for (index, _) in move_slowly(&deadlines) {
+        assert!(last[index % 3].replace(index) < Some(index), "message {index} was overtaken");
     }
-    bench.expire(NOW + 20);
-    assert_eq!(bench.ready(), 1, "the mover is working");
-    bench.expire(NOW + 1_000);
-    assert_eq!(bench.ready(), 0);
 }
 
 #[test]

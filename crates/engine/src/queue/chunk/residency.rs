@@ -172,8 +172,8 @@ impl Chunk {
 
     /// Drops the entries that the page has, except those that a record on its way refers to, the
     /// `keep` next that wait for a consumer, and the `keep` earliest that wait for a time. If
-    /// fewer wait for a consumer, half of the unused quota goes to those that wait for a time. With
-    /// all of it, a single unacked entry would keep [`Self::can_trim`] true.
+    /// fewer wait for a consumer, half of the unused quota goes to those that wait for a time. If
+    /// they got the whole quota, one unacked entry would keep [`Self::can_trim`] true.
     pub(crate) fn trim(&mut self, keep: usize, unrecorded: &UnrecordedRetries) {
         let timed_max = if self.has_timer() { self.columns().rows.len() } else { 0 };
         let (mut kept, mut timed) = (Vec::new(), Vec::with_capacity(timed_max));
