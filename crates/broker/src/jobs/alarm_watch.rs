@@ -1,7 +1,8 @@
 //! Turns the memory and disk alarms on and off. `alarm.rs` describes the thresholds.
 
+use crate::memory;
 use crate::memory::budget::Budget;
-use crate::memory::{self, Limited};
+use crate::platform::ResourceLimit;
 use crate::shard::state::State;
 use crate::shard::{Shard, flush};
 use crate::stats::Stats;
@@ -25,7 +26,7 @@ const LIMIT_PERCENT: u64 = 70;
 #[derive(Debug, Clone, Copy, Default)]
 struct Found {
     used_bytes: u64,
-    limited_bytes: Option<Limited>,
+    resource_limit: Option<ResourceLimit>,
     /// `None` if the free space is unknown.
     free_bytes: Option<u64>,
     volume_bytes: u64,
@@ -125,13 +126,13 @@ impl Watch {
         let transient_bytes = shard.lock().transient.bytes();
         shard.measure_memory(self.budget.held());
         let held = shard.held_bytes(transient_bytes, self.budget.held());
-        let limited_bytes = memory::limited_bytes();
-        let code_bytes = limited_bytes.map_or(0, |it| it.code);
-        let used_bytes = held.max(memory::resident_bytes().unwrap_or(0).saturating_sub(code_bytes));
+        let resource_limit = memory::resource_limit();
+        let file_bytes = resource_limit.map_or(0, |it| it.mapped_files);
+        let used_bytes = held.max(memory::resident_bytes().unwrap_or(0).saturating_sub(file_bytes));
         let space = shard.store.space();
         Found {
             used_bytes,
-            limited_bytes,
+            resource_limit,
             free_bytes: space.map(|it| it.available),
             volume_bytes: space.map_or(0, |it| it.total),
             is_full: shard.store.is_nearly_full(),
@@ -180,9 +181,10 @@ impl Watch {
         let is_short = is_below(alarms.is_below_disk_threshold(), found.free_bytes, least);
         let mut now = AlarmSet::default();
         let was_above = before.has(Alarm::Memory);
-        let is_near = |it: Limited| is_above(was_above, it.used, it.limit / 100 * LIMIT_PERCENT);
+        let is_near =
+            |it: ResourceLimit| is_above(was_above, it.used, it.limit / 100 * LIMIT_PERCENT);
         let is_low = is_above(was_above, found.used_bytes, max);
-        let is_near_rlimit = !is_low && found.limited_bytes.is_some_and(is_near);
+        let is_near_rlimit = !is_low && found.resource_limit.is_some_and(is_near);
         self.shard.memory.is_near_rlimit.store(is_near_rlimit, Ordering::Relaxed);
         now.set(Alarm::Memory, is_low || is_near_rlimit);
         now.set(Alarm::Disk, is_short || found.is_full);

@@ -6,8 +6,8 @@ use crate::message::envelope::{self, FirstId};
 use crate::shard::Shard;
 use crate::shard::state::State;
 use courant_engine::{
-    Engine, Header, Leaving, NoRoom, Origin, Plan, Properties, Publish, QueueId, Record, Refusal,
-    Route, RouteBy, UsedKey,
+    Engine, Header, Leaving, NoRoom, Origin, PartialRoute, Plan, Properties, Publish, Record,
+    Refusal, Route, RouteBy, UsedKey,
 };
 use courant_storage::{OpenBatch, Purpose, Urgency};
 use std::sync::Arc;
@@ -134,12 +134,13 @@ impl Shard {
         }
         let (envelope, bytes) = moved.encode()?;
         let (size, now_ms) = (bytes.0, self.clock.now_ms());
-        let (route, rejecting) = with_capacity((self, state), route, bytes, how)?;
+        let partial = with_capacity((self, state), route, bytes, how)?;
+        let route = &partial.route;
         let mut conditions = conditions_of(now_ms, moved.properties)?;
         conditions.head_bytes = if route.counts_bodies { size - bytes.1 } else { 0 };
         let (origin, key) = match once {
             Once::Origin(origin) => (origin, None),
-            Once::Key(hash) => (None, hidden_key(&state.engine, &route, hash, now_ms)),
+            Once::Key(hash) => (None, hidden_key(&state.engine, route, hash, now_ms)),
         };
         let write = |out: &mut Vec<u8>| {
             envelope::put_envelope(out, &envelope, moved.is_transient);
@@ -151,7 +152,7 @@ impl Shard {
             self.append(Urgency::Soon, purpose, &mut |open| {
                 admitted = state.engine.admit(size);
                 let Ok(seq) = admitted else { return };
-                self.put_message(open, seq, (&route, &conditions, origin), write);
+                self.put_message(open, seq, (route, &conditions, origin), write);
                 state.engine.note_in_flight(size - conditions.head_bytes, &route.durable);
                 if let Some(key) = key {
                     let record = Record::KeyUsed { key: UsedKey { seq, ..key }, time_ms: now_ms };
@@ -168,7 +169,8 @@ impl Shard {
         if let Some(key) = key {
             state.engine.note_key(UsedKey { seq, ..key }, now_ms, is_logged);
         }
-        state.engine.expect_rejected(seq, &rejecting);
+        state.report_full(self, &partial);
+        state.engine.expect_rejected(seq, &partial.dead_lettering);
         if let Some(first) = route.transient.first() {
             let mut open = OpenBatch::new();
             open.push_with(self.meta(Form::PLAIN, seq), |_| {}, write);
@@ -193,16 +195,15 @@ pub(crate) fn hidden_key(
     (window_ms > 0).then_some(UsedKey { hash, seq: 0, until_ms })
 }
 
-/// Returns the route of a moved message, without the full queues that it may skip, and the queues
-/// on that route that will dead-letter it because they are full.
+/// Returns the route of a moved message, without the full queues that it may skip.
 fn with_capacity(
     (shard, state): (&Shard, &mut State),
     route: Route,
     bytes: (u32, u32),
     how: Forwarding<'_>,
-) -> Result<(Route, Vec<QueueId>), Refusal> {
+) -> Result<PartialRoute, Refusal> {
     let refusal = match state.engine.find_room(&route, bytes, false) {
-        Ok(()) => return Ok((route, Vec::new())),
+        Ok(()) => return Ok(PartialRoute { route, full: Vec::new(), dead_lettering: Vec::new() }),
         Err(NoRoom::Refused(refusal)) => refusal,
         Err(NoRoom::Held) => Refusal::QueueFull,
     };
@@ -211,9 +212,9 @@ fn with_capacity(
     if !how.skips_full || is_empty && !how.is_routed {
         return Err(refusal);
     }
-    state.report_full(shard, &partial);
     if is_empty {
+        state.report_full(shard, &partial);
         return Err(Refusal::NoSuchTopic);
     }
-    Ok((partial.route, partial.dead_lettering))
+    Ok(partial)
 }

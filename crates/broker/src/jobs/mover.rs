@@ -15,7 +15,6 @@ use crate::message::amqp_extension::AmqpExtension;
 use crate::message::dead_letter::{Death, Letter};
 use crate::message::destination::{Target, name_of};
 use crate::message::envelope::{self, Envelope};
-use crate::platform::threads;
 use crate::shard::Shard;
 use crate::stats::Stats;
 use courant_engine::limits::TTL_MS_MAX;
@@ -29,11 +28,9 @@ use std::time::Duration;
 
 /// The longest sleep while there is nothing to move.
 const IDLE: Duration = Duration::from_millis(500);
-/// The sleep while dead letters from before the last start are being found. Until then, they count
-/// as ready.
+/// The sleep while the WAL is full, and while dead letters from before the last start are being
+/// found. Until then, those count as ready.
 const CATCHING_UP: Duration = Duration::from_millis(2);
-/// The interval at which a full WAL is checked.
-const COMMIT_POLL: Duration = Duration::from_millis(1);
 /// A queue gets a warning if none of its dead letters could be taken for this long.
 const STALL: Duration = Duration::from_secs(2);
 /// The interval at which the warnings about a queue repeat.
@@ -58,20 +55,31 @@ impl Warnings {
     }
 }
 
+/// What the mover has learned from its attempts.
+#[derive(Default)]
+struct Obstacles {
+    warnings: Warnings,
+    /// The last commit before a full WAL refused a move. The next commit ends the pause early.
+    full_wal_at: Option<Ticket>,
+}
+
 /// Moves dead letters until the shutdown.
 pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
     let (mut waiting, mut tried) = (Waiting::default(), Stopwatch::start());
     let (mut is_behind, mut pause) = (true, PAUSE);
     let mut crossing = Crossing::of(shard);
-    let mut warnings = Warnings::default();
+    let mut obstacles = Obstacles::default();
     // The queues from which no dead letter can be taken, and since when.
     let mut stalled: HashMap<QueueId, Stopwatch> = HashMap::new();
     while !shutdown.park(pause) {
         is_behind = is_behind && shard.find_dead();
         while !shutdown.is_requested() {
-            if tried.passed() >= PAUSE {
+            let has_committed =
+                obstacles.full_wal_at.is_some_and(|it| shard.store.committed() > it);
+            if has_committed || tried.passed() >= PAUSE {
+                obstacles.full_wal_at = None;
                 waiting.retry(&mut |it, paused| {
-                    shard.try_move(it, paused, crossing.as_mut(), &mut warnings)
+                    shard.try_move(it, paused, crossing.as_mut(), &mut obstacles)
                 });
                 let loads = waiting.loads(crossing.iter().flat_map(Crossing::letters));
                 for (queue, (count, bytes)) in loads {
@@ -81,7 +89,7 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
                         stalled.remove(&queue);
                     } else if stalled.entry(queue).or_insert_with(Stopwatch::start).passed()
                         >= STALL
-                        && warnings.is_due(queue, Warning::TooManyWait)
+                        && obstacles.warnings.is_due(queue, Warning::TooManyWait)
                     {
                         shard.warn_of_waiting(queue);
                     }
@@ -99,13 +107,13 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
             for next in dead {
                 stalled.remove(&next.queue);
                 waiting.offer(next, &mut |it, paused| {
-                    shard.try_move(it, paused, crossing.as_mut(), &mut warnings)
+                    shard.try_move(it, paused, crossing.as_mut(), &mut obstacles)
                 });
             }
         }
         let is_crossing = crossing.as_ref().is_some_and(Crossing::is_busy);
         let rest = if is_crossing || !waiting.is_empty() { PAUSE } else { IDLE };
-        pause = if is_behind { CATCHING_UP } else { rest };
+        pause = if is_behind || obstacles.full_wal_at.is_some() { CATCHING_UP } else { rest };
     }
 }
 
@@ -151,9 +159,9 @@ impl Shard {
         leaving: &mut Leaving,
         paused: &Paused,
         crossing: Option<&mut Crossing>,
-        warnings: &mut Warnings,
+        obstacles: &mut Obstacles,
     ) -> Result<(), Group> {
-        let mut group = Group::Unread;
+        let (mut group, committed) = (Group::Unread, self.store.committed());
         let Some(death) = self.death_of(leaving) else { return Ok(()) };
         let moved = self.with_dead_letter(leaving, &death, |moved, how| {
             group = Group::Route(hash(moved.name));
@@ -163,6 +171,10 @@ impl Shard {
                 None => self.move_dead_letter(leaving, &death, moved, how),
             }
         });
+        if moved == Ok(Err(Refusal::TooManyInFlight)) {
+            obstacles.full_wal_at.get_or_insert(committed);
+        }
+        let warnings = &mut obstacles.warnings;
         match moved {
             Ok(Ok(())) => {
                 if leaving.is_unroutable && warnings.is_due(leaving.queue, Warning::Unroutable) {
@@ -191,7 +203,7 @@ impl Shard {
             _ => {
                 let Some(redirected) = self.redirect_or_drop(leaving) else { return Ok(()) };
                 *leaving = redirected;
-                self.try_move(leaving, paused, None, warnings)
+                self.try_move(leaving, paused, None, obstacles)
             }
         }
     }
@@ -319,12 +331,7 @@ impl Shard {
         moved: &Moved<'_>,
         how: Forwarding<'_>,
     ) -> Result<(), Refusal> {
-        let committed = self.store.committed();
-        let mut forwarded = self.forward(leaving, moved, how);
-        if forwarded == Err(Refusal::TooManyInFlight) && self.await_commit_after(committed) {
-            forwarded = self.forward(leaving, moved, how);
-        }
-        match forwarded {
+        match self.forward(leaving, moved, how) {
             Err(Refusal::NoSuchQueue) if death.is_own => {
                 self.declare_dead_letter_queue(leaving)?;
                 self.forward(leaving, moved, Forwarding::default())?;
@@ -333,16 +340,6 @@ impl Shard {
         }
         Stats::add(&self.stats.dead_lettered, u64::from(leaving.cause != Cause::Moved));
         Ok(())
-    }
-
-    /// Waits until a full WAL has committed more, which usually takes much less than the [`PAUSE`]
-    /// of a refused move. Returns false if it takes that long.
-    fn await_commit_after(&self, committed: Ticket) -> bool {
-        let started = Stopwatch::start();
-        while self.store.committed() == committed && started.passed() < PAUSE {
-            threads::sleep(COMMIT_POLL);
-        }
-        self.store.committed() != committed
     }
 
     /// Works like [`Self::body_of`], but an I/O error makes the move wait.

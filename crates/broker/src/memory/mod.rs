@@ -9,7 +9,7 @@ pub(crate) mod routes;
 #[doc(hidden)]
 pub use pool::{Reservation, SMALL_BYTES_MAX, UserMemory};
 
-use crate::platform;
+use crate::platform::{self, ResourceLimit};
 use courant_storage::platform::{Host, host};
 
 /// The percentage of available memory that a broker may use before it blocks publishers. The rest
@@ -43,19 +43,9 @@ pub fn resident_bytes() -> Option<u64> {
     host().map(Host::resident_bytes).or_else(platform::resident_bytes)
 }
 
-/// The tightest resource limit of the process, and what it counts. All figures are in bytes.
-#[derive(Debug, Clone, Copy)]
-#[cfg_attr(target_os = "macos", allow(dead_code, reason = "macOS has no such limits"))]
-pub(crate) struct Limited {
-    pub(crate) used: u64,
-    pub(crate) limit: u64,
-    /// The resident pages of the program and of other mapped files, which do not use up the limit.
-    pub(crate) code: u64,
-}
-
 /// Returns `None` if the process has no resource limit on memory.
-pub(crate) fn limited_bytes() -> Option<Limited> {
-    if host().is_some() { None } else { platform::limited_bytes() }
+pub(crate) fn resource_limit() -> Option<ResourceLimit> {
+    if host().is_some() { None } else { platform::resource_limit() }
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Reads the boot ID and the memory figures from `/proc` and the cgroup file system.
 
-use crate::memory::Limited;
+use super::ResourceLimit;
 use std::path::Path;
 
 use courant_storage::platform::{STACK_BYTES, thread_count};
@@ -31,7 +31,7 @@ pub(crate) fn resident_bytes() -> Option<u64> {
     kib(&std::fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
 }
 
-pub(crate) fn limited_bytes() -> Option<Limited> {
+pub(crate) fn resource_limit() -> Option<ResourceLimit> {
     let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
     limited(&limits, &std::fs::read_to_string("/proc/self/status").ok()?, thread_count() as u64)
 }
@@ -39,14 +39,18 @@ pub(crate) fn limited_bytes() -> Option<Limited> {
 /// `ulimit -d` counts writable mappings, including whole stacks, but not the program's code.
 /// `ulimit -v` also counts all other mappings, which the heap therefore cannot use. Of the heap,
 /// only the pages in use count here, because the allocator reuses the rest of its mappings.
-fn limited(limits: &str, status: &str, small_threads: u64) -> Option<Limited> {
+fn limited(limits: &str, status: &str, small_threads: u64) -> Option<ResourceLimit> {
     let others = kib(status, "VmSize:")?.saturating_sub(kib(status, "VmData:")?);
     let address_space = number(limits, "Max address space").map(|it| it.saturating_sub(others));
     let limit = number(limits, "Max data size").into_iter().chain(address_space).min()?;
     let heap = kib(status, "RssAnon:")? + kib(status, "VmSwap:").unwrap_or(0);
     let other_threads = number(status, "Threads:")?.saturating_sub(small_threads);
     let stacks = small_threads * STACK_BYTES as u64 + other_threads * DEFAULT_STACK_BYTES;
-    Some(Limited { used: heap + stacks, limit, code: kib(status, "RssFile:").unwrap_or(0) })
+    Some(ResourceLimit {
+        used: heap + stacks,
+        limit,
+        mapped_files: kib(status, "RssFile:").unwrap_or(0),
+    })
 }
 
 fn machine_bytes() -> u64 {
@@ -110,7 +114,8 @@ mod tests {
             RssFile:\t40960 kB\nThreads:\t15\n";
         let with = |data: &str, address_space: &str| {
             let limits = format!("Max data size {data} bytes\nMax address space {address_space}\n");
-            limited(&limits, status, 8).map(|it| (it.used >> 20, it.limit >> 20, it.code >> 20))
+            limited(&limits, status, 8)
+                .map(|it| (it.used >> 20, it.limit >> 20, it.mapped_files >> 20))
         };
         assert_eq!(with("unlimited", "unlimited"), None);
         assert_eq!(with("536870912", "unlimited"), Some((28, 512, 40)));

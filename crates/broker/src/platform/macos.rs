@@ -18,7 +18,7 @@ pub(crate) fn available_bytes() -> u64 {
 }
 
 /// macOS does not enforce resource limits on memory.
-pub(crate) fn limited_bytes() -> Option<crate::memory::Limited> {
+pub(crate) fn resource_limit() -> Option<super::ResourceLimit> {
     None
 }
 

@@ -112,6 +112,7 @@ impl<'a> Load<'a> {
             while waiting > if is_last { 0 } else { WINDOW } {
                 match client.incoming(PATIENCE)? {
                     Incoming::Ok(_) => waiting -= 1,
+                    Incoming::Notice(it) if it.verb.ends_with("BLOCKED") => {}
                     other => bail!("the publisher received {other:?}"),
                 }
             }
@@ -130,8 +131,9 @@ impl<'a> Load<'a> {
             Release::Later => sleep_until(self.due_ms + 3_000),
             Release::Scattered => sleep_until(self.due_ms),
             Release::Overdue => {
-                sleep_until(self.due_ms + self.scatter_ms());
-                watch::wait_until(PATIENCE, || is_all_due(address).unwrap_or(false));
+                sleep_until(self.due_ms + self.scatter_ms() + 1_000);
+                watch::wait_until(PATIENCE, || is_all_due(address).unwrap_or(false))
+                    .context("overdue messages are still delayed")?;
             }
             Release::AtOnce | Release::Sessions => {}
         }
@@ -162,9 +164,10 @@ impl<'a> Load<'a> {
     }
 }
 
+/// The broker omits a count of 0.
 fn is_all_due(address: SocketAddr) -> Result<bool> {
     let fields = Client::connect(address)?.line("STATS queue:jobs")?;
-    Ok(field(&fields, "delayed").is_none_or(|count| count == "0"))
+    Ok(field(&fields, "delayed").is_none())
 }
 
 /// Takes messages, and settles them with a command. An empty command selects automatic acks.
