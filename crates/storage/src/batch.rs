@@ -147,6 +147,9 @@ impl OpenBatch {
     /// Panics if the frame type is reserved, the seq does not increase within its lane, or the head
     /// or body exceeds the [`limits`](crate::limits).
     pub fn push(&mut self, meta: FrameMeta, head: &[&[u8]], body: &[&[u8]]) -> Offset {
+        // Otherwise, the padding after a large body would double the buffer.
+        let parts_bytes: usize = head.iter().chain(body).map(|part| part.len()).sum();
+        self.bytes.reserve(FRAME_HEADER_BYTES + parts_bytes + FRAME_ALIGN_BYTES);
         let append = |parts: &[&[u8]], bytes: &mut Vec<u8>| {
             for part in parts {
                 bytes.extend_from_slice(part);
@@ -248,7 +251,8 @@ impl OpenBatch {
     }
 
     /// Returns a copy without spare capacity.
-    pub(crate) fn compacted(&self) -> OpenBatch {
+    #[must_use]
+    pub fn compacted(&self) -> OpenBatch {
         OpenBatch { bytes: self.bytes.as_slice().to_vec(), lanes: self.lanes.compacted(), ..*self }
     }
 
@@ -380,7 +384,8 @@ impl Batch {
     }
 
     /// Returns its allocated memory in bytes.
-    pub(crate) fn capacity_bytes(&self) -> usize {
+    #[must_use]
+    pub fn capacity_bytes(&self) -> usize {
         self.open.capacity_bytes()
     }
 

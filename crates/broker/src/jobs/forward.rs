@@ -176,7 +176,7 @@ impl Shard {
             open.push_with(self.meta(Form::PLAIN, seq), |_| {}, write);
             let account = state.accounts.of(&state.engine.namespace_of(*first));
             let copies = state.engine.place(seq, size, conditions, &route.transient);
-            state.transient.keep(self.number, open.seal(), (copies.into(), &account));
+            state.transient.keep(self.number, open, (copies.into(), &account));
         }
         Ok(is_logged)
     }

@@ -3,7 +3,7 @@
 
 use crate::memory::account::Account;
 use courant_engine::{QueueCounts, QueueId};
-use courant_storage::{Batch, LaneId};
+use courant_storage::{Batch, LaneId, OpenBatch};
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,6 +22,10 @@ const QUEUE_BYTES_MIN: usize = 256 << 10;
 
 fn cost(copies: u64) -> usize {
     usize::try_from(copies).unwrap_or(usize::MAX).saturating_mul(COPY_BYTES)
+}
+
+fn memory_bytes(batch: &Batch) -> usize {
+    size_of::<Kept>() + size_of::<Batch>() + batch.capacity_bytes()
 }
 
 #[derive(Debug)]
@@ -55,18 +59,24 @@ impl Transient {
     pub(crate) fn keep(
         &mut self,
         shard: u16,
-        batch: Arc<Batch>,
+        bodies: OpenBatch,
         (copies, account): (u64, &Arc<Account>),
     ) {
+        // Spare capacity can double a batch. A copy pays off only if the batch is likely to stay.
+        let batch = if self.is_backlogged() { bodies.compacted() } else { bodies }.seal();
         let Some((first, last)) = batch.span(LaneId(shard)) else { return };
         if copies > 0 {
-            let counted = batch.len_bytes() + cost(copies);
+            let counted = memory_bytes(&batch) + cost(copies);
             self.bytes += counted;
             account.add(counted);
             let (first, last, batch) = (first.0, last.0, Some(batch));
             let account = Arc::clone(account);
             self.kept.push_back(Kept { first, last, batch, copies, account, counted });
         }
+    }
+
+    fn is_backlogged(&self) -> bool {
+        self.bytes > self.bytes_max / 16
     }
 
     /// Returns the total memory in use.
@@ -94,7 +104,7 @@ impl Transient {
         if kept.copies == 0
             && let Some(batch) = kept.batch.take()
         {
-            self.bytes -= batch.len_bytes();
+            self.bytes -= memory_bytes(&batch);
             kept.account.remove(kept.counted);
             self.unneeded += 1;
         }
@@ -136,7 +146,27 @@ impl Transient {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use courant_storage::{FrameMeta, OpenBatch, Seq};
+    use courant_storage::{FrameMeta, Seq};
+
+    #[test]
+    fn a_backlog_is_counted_at_its_allocated_size_and_has_little_spare_capacity() {
+        let mut transient = Transient { bytes_max: 1 << 20, ..Transient::default() };
+        let account = Arc::new(Account::default());
+        for first in (0..6_500).step_by(65) {
+            let mut open = OpenBatch::new();
+            for seq in (first..first + 65).map(Seq) {
+                let (kind, version, lane) = (0x10, 1, LaneId(0));
+                let meta = FrameMeta { kind, version, critical: true, lane, seq, term: 1 };
+                open.push(meta, &[], &[b"body"]);
+            }
+            transient.keep(0, open, (65, &account));
+        }
+        let batches = || transient.kept.iter().filter_map(|it| it.batch.as_deref());
+        let allocated: usize = batches().map(Batch::capacity_bytes).sum();
+        let needed: usize = batches().map(|it| it.len_bytes() + 65 * 16).sum();
+        assert!(allocated <= transient.bytes(), "{allocated} of {}", transient.bytes());
+        assert!(allocated < needed + needed / 5, "{allocated} for {needed}");
+    }
 
     #[test]
     fn one_that_stays_does_not_keep_the_places_of_others() {
@@ -147,7 +177,7 @@ mod tests {
             let mut open = OpenBatch::new();
             let meta = FrameMeta { kind, version, critical: true, lane, seq: Seq(seq), term: 1 };
             open.push(meta, &[], &[b"body"]);
-            transient.keep(0, open.seal(), (1, &account));
+            transient.keep(0, open, (1, &account));
             if seq % 1_000 > 0 {
                 transient.free(seq);
             }

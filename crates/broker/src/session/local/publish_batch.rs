@@ -294,7 +294,7 @@ impl ShardSession {
 
     /// Keeps the bodies of messages that went into transient queues.
     fn keep(&self, state: &mut State, open: OpenBatch, copies: u64) {
-        state.transient.keep(self.shard.number, open.seal(), (copies, &self.account));
+        state.transient.keep(self.shard.number, open, (copies, &self.account));
         let (transient, outboxes) = (state.transient.bytes(), self.outbox.held_by_all());
         self.shard.alarms.note_held(self.shard.held_bytes(transient, outboxes));
     }
