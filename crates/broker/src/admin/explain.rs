@@ -283,6 +283,21 @@ impl ShardSession {
         ))
     }
 
+    /// Describes the dead letters that are still in their queue.
+    fn explain_unmoved(&self, place: &str, count: u64) -> Finding {
+        let letters = plural(count, "dead letter", "dead letters");
+        let (reason, command) = if self.shard.is_disk_short() {
+            let reason = "They cannot move while the disk is full. Free some space on it. To \
+                discard them instead, set the queue's dead-letter to none.";
+            (reason, "courant health".to_owned())
+        } else {
+            let reason = "They move in the background, and wait while their destination is full.";
+            (reason, format!("courant show {place}"))
+        };
+        let held = format!("The queue still holds {letters}, which its counts do not include.");
+        Finding::new(format!("{held} {reason}"), command)
+    }
+
     /// Describes the messages that a queue has dead-lettered, and those that it has discarded.
     fn explain_dead(&self, name: &str, to: DeadLetters<'_>) -> Result<Vec<Finding>, Refusal> {
         let (place, mut all) = (self.typed("queue", name), Vec::new());
@@ -292,14 +307,7 @@ impl ShardSession {
         let unmoved = self.shard.lock().engine.unmoved_dead_letters(sampled.id);
         let dead = causes.map(|it| left.of(it)).iter().sum::<u64>();
         let dead = dead.saturating_sub(discarded + unmoved);
-        if unmoved > 0 {
-            let sentence = format!(
-                "The queue still holds {}, which its counts do not include. Dead letters move \
-                 in the background, and wait while their destination is full.",
-                plural(unmoved, "dead letter", "dead letters")
-            );
-            all.push(Finding::new(sentence, format!("courant show {place}")));
-        }
+        all.extend((unmoved > 0).then(|| self.explain_unmoved(&place, unmoved)));
         let since_start = |verb, count| {
             let messages = plural(count, "message", "messages");
             format!("Since the broker started, the queue has {verb} {messages}")

@@ -147,8 +147,8 @@ impl Shard {
         tracing::warn!(
             queue = name.as_str(),
             "too many dead letters or delayed messages wait for their destination, so later ones \
-             with other routing keys wait too; consume from the destination, raise its limit, or \
-             start its shard"
+             with other routing keys wait too; consume from the destination, raise its limit, \
+             start its shard, or free disk space"
         );
     }
 
