@@ -565,10 +565,15 @@ impl Engine {
 
     /// Every queue of the shard with its counts, durable ones first.
     pub fn queues(&self) -> Vec<(Name, QueueId, QueueCounts)> {
-        let all = self.queues.iter();
-        let mut all: Vec<_> = all.map(|q| (q.name.clone(), q.id, q.counts())).collect();
+        let mut all: Vec<_> =
+            self.each_queue().map(|(name, id, counts)| (name.clone(), id, counts)).collect();
         all.sort_unstable_by_key(|(_, id, _)| *id);
         all
+    }
+
+    /// Like [`Self::queues`], in any order and without the memory for a list.
+    pub fn each_queue(&self) -> impl Iterator<Item = (&Name, QueueId, QueueCounts)> {
+        self.queues.iter().map(|queue| (&queue.name, queue.id, queue.counts()))
     }
 
     /// Returns the limit `name` from the metadata of a namespace, or `usize::MAX` if it has none.

@@ -201,9 +201,10 @@ impl Broker {
         }
         shard.park_rotten(log.as_ref().map_or(&[], |log| &log.rotten_bodies[..]));
         shard.migrate_mqtt_state().map_err(|_| OpenError::Begin)?;
-        let queues = shard.lock().engine.queues();
-        let ready = queues
-            .iter()
+        let ready = shard
+            .lock()
+            .engine
+            .each_queue()
             .filter(|(name, ..)| !courant_engine::internal::holds_records(name.as_str()))
             .map(|(_, _, counts)| counts.ready)
             .sum();

@@ -154,9 +154,9 @@ impl Persistent {
 
     /// Returns `/` and the other namespaces that have MQTT state.
     pub fn namespaces(&self) -> BTreeSet<String> {
-        let all = self.shard.lock().engine.all_queues().into_iter();
-        let internal = all.filter(|(_, name, _)| is_internal(name.as_str()));
-        internal.map(|(namespace, ..)| namespace.to_string()).chain(["/".to_owned()]).collect()
+        let engine = &self.shard.lock().engine;
+        let internal = engine.each_queue().filter(|(name, ..)| is_internal(name.as_str()));
+        internal.map(|(_, id, _)| engine.namespace_of(id)).chain(["/".to_owned()]).collect()
     }
 
     /// Deletes the sessions, wills and retained messages.

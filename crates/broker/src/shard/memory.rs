@@ -4,6 +4,7 @@ use super::Shard;
 use super::state::State;
 use crate::limits::ROUTE_CACHE_BYTES_MAX;
 use crate::memory::parts::{NEAR_RLIMIT, Part, Parts};
+use crate::memory::resident_bytes;
 use crate::memory::routes::RouteBudget;
 use crate::stats::Stats;
 use crate::stats::alarm::Alarm;
@@ -20,6 +21,11 @@ const ALARM_SHARES: u64 = 4;
 const KEY_SHARES: u64 = 8;
 const LEASE_SHARES: u64 = 8;
 const ROUTE_SHARES: u64 = 16;
+/// Queues, exchanges and bindings can always use this part of the memory limit.
+const TOPOLOGY_SHARES: u64 = 2;
+/// They can use more until the process takes this much of the limit. The rest is a reserve for
+/// restarts and snapshots, which need memory for each of them.
+const TOPOLOGY_PERCENT: u64 = 80;
 
 #[derive(Debug, Default)]
 pub(crate) struct ShardMemory {
@@ -79,6 +85,16 @@ impl Shard {
         let bytes = self.share_of(share.min(ROUTE_CACHE_BYTES_MAX));
         let bytes = if self.alarms.on().has(Alarm::Memory) { 0 } else { bytes };
         self.memory.routes.set_limit(usize::try_from(bytes).unwrap_or(usize::MAX));
+    }
+
+    /// Limits the queues, exchanges and bindings, which no alarm stops and no consumer frees.
+    /// Returns true if no more can be added.
+    pub(crate) fn limit_topology(&self, default_max_bytes: u64) -> bool {
+        // The process is not at risk at a threshold below the default.
+        let limit = self.alarms.memory_max_bytes().max(default_max_bytes);
+        let free = (limit / 100 * TOPOLOGY_PERCENT).saturating_sub(resident_bytes().unwrap_or(0));
+        let (allowed, free) = (self.share_of(limit / TOPOLOGY_SHARES), self.share_of(free));
+        self.lock().engine.limit_topology(allowed, free)
     }
 
     /// Measures the parts of the shard's memory.

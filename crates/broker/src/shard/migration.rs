@@ -85,13 +85,12 @@ fn old_client_id(queue: &str) -> Option<&str> {
 
 /// Returns the renames: first the sessions in pairs, and the wills last.
 fn renames(engine: &Engine) -> Vec<Record<'static>> {
-    let all = engine.queues();
-    let candidates = all.iter().filter(|(name, id, _)| {
+    let candidates = engine.each_queue().filter(|(name, id, _)| {
         (name.as_str().starts_with("mqtt") || name.as_str() == WILLS)
             && engine.namespace_of(*id) == "/"
     });
     let mut old: BTreeMap<&str, QueueId> =
-        candidates.map(|(name, id, _)| (name.as_str(), *id)).collect();
+        candidates.map(|(name, id, _)| (name.as_str(), id)).collect();
     if old.contains_key(WILLS) {
         return Vec::new();
     }

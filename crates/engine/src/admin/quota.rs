@@ -7,6 +7,10 @@ use crate::queue::Queue;
 use crate::refusal::Refusal;
 use crate::state::quota::{LimitReader, Quotas, Usage};
 
+/// About the memory of a queue without messages, and of an exchange or a binding with a pattern.
+const QUEUE_BYTES: u64 = 2 << 10;
+const BINDING_BYTES: u64 = 1_536;
+
 impl Engine {
     /// Puts a queue there that is not there yet.
     pub(crate) fn add_queue(&mut self, mut queue: Queue) {
@@ -25,6 +29,25 @@ impl Engine {
         self.volatile.usage.quotas = quotas;
     }
 
+    /// Limits the estimated memory of queues, exchanges and bindings to `allowed_bytes`, or to what
+    /// they take now plus `free_bytes` if that is more. Returns true if no more can be added.
+    pub fn limit_topology(&mut self, allowed_bytes: u64, free_bytes: u64) -> bool {
+        self.volatile.usage.topology_bytes_max =
+            allowed_bytes.max(self.topology_bytes().saturating_add(free_bytes));
+        self.room_in_memory().is_err()
+    }
+
+    fn topology_bytes(&self) -> u64 {
+        let bindings = self.durable.bindings.total() + self.volatile.bindings.total();
+        self.queues.all.len() as u64 * QUEUE_BYTES
+            + (self.durable.exchanges.len() + bindings) as u64 * BINDING_BYTES
+    }
+
+    fn room_in_memory(&self) -> Result<(), Refusal> {
+        let has_room = self.topology_bytes() < self.volatile.usage.topology_bytes_max;
+        has_room.then_some(()).ok_or(Refusal::NamespaceQuota)
+    }
+
     /// Lets namespaces have their own `max-connections` and `max-queues`. The function gets the
     /// metadata of a namespace and the name of a limit.
     pub fn set_limit_reader(&mut self, read: LimitReader) {
@@ -34,6 +57,9 @@ impl Engine {
     /// What the namespace of a session may not have more of, in words: `queues`, `bindings`.
     pub fn used_up(&self, session: SessionId) -> Option<String> {
         let namespace = self.volatile.sessions.get(session.0)?.namespace;
+        if self.room_in_memory().is_err() {
+            return Some("memory for queues, exchanges and bindings".to_owned());
+        }
         let all = [
             ("queues", self.room_for_queue(namespace)),
             ("exchanges", self.room_for_exchange(namespace)),
@@ -46,6 +72,7 @@ impl Engine {
 
     /// Returns true if one queue more may be in a namespace.
     pub(crate) fn room_for_queue(&self, namespace: NamespaceId) -> Result<(), Refusal> {
+        self.room_in_memory()?;
         let Usage { quotas, queues, .. } = &self.volatile.usage;
         let (there, pending) = (queues.of(&namespace), &self.volatile.pending.queues);
         let own = self.own_limit(namespace, "max-queues");
@@ -56,6 +83,7 @@ impl Engine {
 
     /// Returns true if one exchange more may be in a namespace.
     pub(crate) fn room_for_exchange(&self, namespace: NamespaceId) -> Result<(), Refusal> {
+        self.room_in_memory()?;
         let max = self.volatile.usage.quotas.exchanges_per_namespace_max;
         let Some(space) = self.durable.namespaces.get(&namespace) else { return Ok(()) };
         let pending = &self.volatile.pending.exchanges;
@@ -69,6 +97,7 @@ impl Engine {
 
     /// Returns true if one binding more may be in a namespace.
     pub(crate) fn room_for_binding(&self, namespace: NamespaceId) -> Result<(), Refusal> {
+        self.room_in_memory()?;
         let max = self.volatile.usage.quotas.bindings_per_namespace_max;
         let (durable, volatile) = (&self.durable.bindings, &self.volatile.bindings);
         let there = durable.count_in(namespace) + volatile.count_in(namespace);

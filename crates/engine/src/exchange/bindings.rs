@@ -87,6 +87,11 @@ impl Bindings {
         self.counts.of(&namespace)
     }
 
+    /// Returns the number of bindings in all namespaces.
+    pub(crate) fn total(&self) -> usize {
+        self.counts.0.values().sum()
+    }
+
     /// The bindings that lead to a target.
     pub(crate) fn leading_to(&self, target: Target) -> impl Iterator<Item = (ExchangeId, &Key)> {
         self.to.range(around(target)).map(|(_, exchange, key)| (*exchange, key))

@@ -56,6 +56,9 @@ pub(crate) struct Usage {
     pub(crate) user_connections: Tally<String>,
     pub(crate) user_channels: Tally<String>,
     pub(crate) queues: Tally<NamespaceId>,
+    /// The limit for the estimated memory of all queues, exchanges and bindings.
+    #[default(u64::MAX)]
+    pub(crate) topology_bytes_max: u64,
 }
 
 impl Usage {

@@ -210,3 +210,27 @@ fn a_policy_with_a_long_chain_of_subroutines_is_applied_and_restored() {
     broker.kill();
     assert!(broker.done("show queue:x").contains("deep"));
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn new_queues_are_rejected_while_the_broker_can_still_restart() {
+    let mut broker = Broker::launched(|it| it.capped(256 * MIB, 1024));
+    let declare = |client: &mut Client, name: &str| client.line(&format!("DECLARE queue:{name}"));
+    let errors = std::thread::scope(|scope| {
+        let (address, declare) = (broker.address(), &declare);
+        let clients = (0..32).map(|index| {
+            scope.spawn(move || {
+                let mut client = Client::connect(address).unwrap();
+                (0..5_000).find_map(|it| declare(&mut client, &format!("q{index}.{it}")).err())
+            })
+        });
+        clients.collect::<Vec<_>>().into_iter().map(|it| it.join().unwrap()).collect::<Vec<_>>()
+    });
+    for error in errors {
+        let error = format!("{error:?}");
+        assert!(error.contains("memory for queues, exchanges and bindings"), "{error}");
+    }
+    broker.kill();
+    declare(&mut broker.client(), "q0.0").unwrap();
+    broker.done("delete queue:q0.0");
+}

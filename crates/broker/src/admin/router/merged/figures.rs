@@ -248,8 +248,10 @@ impl ShardSession {
 
     pub(super) fn stored_totals(&self) -> Result<StoredTotals, Refusal> {
         self.view()?.allow_everywhere()?;
-        let (queues, mut totals) = (self.shard.lock().engine.queues(), StoredTotals::default());
-        for (_, _, counts) in queues.iter().filter(|(name, ..)| !is_internal(name.as_str())) {
+        let (state, mut totals) = (self.shard.lock(), StoredTotals::default());
+        for (_, _, counts) in
+            state.engine.each_queue().filter(|(name, ..)| !is_internal(name.as_str()))
+        {
             totals.messages += counts.ready + counts.delayed + counts.leased;
             totals.bytes += counts.bytes;
         }
