@@ -4,8 +4,10 @@
 //! queues together. Later ones are *parked*: they only get a state, so their entries can leave
 //! memory. They follow in *passes*, each in the order of the queue.
 //!
-//! A message that expires during a pass waits for the next one. Scattered deadlines park a few
-//! letters in every chunk, so the search would otherwise keep returning to the first chunks.
+//! A message that dies during a pass can wait for the next one. Scattered deadlines park a few
+//! letters in every chunk, so the search would otherwise keep returning to the first chunks. It
+//! returns only for a letter that must not be overtaken: one with an ordering key, or one that
+//! expired no later than others in the pass.
 
 use super::chunk::states::{State, StateSet};
 use super::chunks::{Entry, Next, Position};
@@ -57,6 +59,7 @@ pub(crate) struct DeadLetterList {
     parked: u64,
     /// What is left of the current pass. Each parked message belongs to it or to the next.
     pass: Pass,
+    /// Its `expired_ms` is the latest deadline of any message that was parked on expiry.
     next_pass: Pass,
     pub(super) retry_ms: u64,
 }
@@ -102,11 +105,12 @@ impl DeadLetterList {
         self.listed.drain(..count)
     }
 
-    /// Counts a message as parked. `expired_ms` is its deadline if it has expired, and otherwise 0.
-    fn park(&mut self, position: Position, expired_ms: u64) {
+    fn park(&mut self, position: Position, joins_pass: bool) {
+        if self.parked == 0 {
+            self.pass.positions = Range::default();
+        }
         self.parked += 1;
-        self.next_pass.expired_ms = self.next_pass.expired_ms.max(expired_ms);
-        if position < self.pass.positions.end && expired_ms <= self.pass.expired_ms {
+        if joins_pass && position < self.pass.positions.end {
             self.pass.positions.start = self.pass.positions.start.min(position);
         } else {
             self.next_pass.include(position);
@@ -145,7 +149,13 @@ impl Queue {
     /// Passes a held message on to the mover.
     pub(super) fn push_dead_letter(&mut self, entry: &Entry, cause: Cause) {
         if self.id.is_durable() && (self.dead.parked > 0 || self.dead.is_full()) {
-            self.dead.park(entry.position, self.expired_ms(entry, cause));
+            let has = self.conditions_of(entry.position);
+            let (dead, is_expired) = (&mut self.dead, cause == Cause::Expired);
+            if is_expired {
+                dead.next_pass.expired_ms = dead.next_pass.expired_ms.max(has.deadline_ms);
+            }
+            let is_due = is_expired && has.deadline_ms <= dead.pass.expired_ms;
+            dead.park(entry.position, has.key != 0 || is_due);
             self.stored.chunks.set_state(entry.position, State::Dead);
         } else {
             self.dead.push(self.leaving(entry, cause));
@@ -204,18 +214,14 @@ impl Queue {
     fn unpark(&mut self, entry: &Entry) {
         let cause = self.cause_of_parked(entry);
         self.dead.pass.positions.start = entry.position.after();
-        if self.expired_ms(entry, cause) > self.dead.pass.expired_ms {
+        let has = self.conditions_of(entry.position);
+        if cause == Cause::Expired && has.key == 0 && has.deadline_ms > self.dead.pass.expired_ms {
             return self.dead.next_pass.include(entry.position);
         }
         self.stored.chunks.set_state(entry.position, State::Held);
         self.dead.push(self.leaving(entry, cause));
         self.dead.parked -= 1;
         self.needs(Need::Mover);
-    }
-
-    /// Returns the deadline of a dead letter if it has expired, and otherwise 0.
-    fn expired_ms(&self, entry: &Entry, cause: Cause) -> u64 {
-        if cause == Cause::Expired { self.conditions_of(entry.position).deadline_ms } else { 0 }
     }
 
     fn cause_of_parked(&self, entry: &Entry) -> Cause {

@@ -42,9 +42,13 @@ impl Bench {
     }
 
     fn publish(&mut self, deadline_ms: u64) -> u64 {
+        self.publish_with_key(deadline_ms, 0)
+    }
+
+    fn publish_with_key(&mut self, deadline_ms: u64, key: u64) -> u64 {
         let seq = self.engine.admit(7).expect("it is allowed");
         let targets = Targets::new(&[0; 4]).expect("one queue");
-        let conditions = Conditions { admitted_ms: NOW, deadline_ms, ..Conditions::default() };
+        let conditions = Conditions { admitted_ms: NOW, deadline_ms, key, ..Conditions::default() };
         let exchange = ExchangeId::DEFAULT;
         let record =
             Record::Published { seq, size: 7, conditions, exchange, targets, origin: None };
@@ -272,6 +276,22 @@ fn dead_letters_near_the_tail_do_not_wait_for_all_that_expire_later() {
     let moved = move_slowly(&deadlines);
     let late_ms = moved.iter().map(|(index, at_ms)| at_ms - deadlines[*index]).max().unwrap();
     assert!(late_ms < 1_600, "a dead letter was {late_ms} ms late");
+}
+
+#[test]
+fn expired_messages_with_a_key_do_not_wait_for_the_next_pass() {
+    let mut bench = Bench::new(QueueOptions { max_attempts: Some(1), ..QueueOptions::default() });
+    (0..4 * 4096).for_each(|_| _ = bench.publish(NOW + 10));
+    let keyed = bench.publish_with_key(NOW + 20, 7);
+    let last = bench.publish(NOW + 10);
+    bench.expire(NOW + 10);
+    let mut take = |now_ms, times| {
+        bench.expire(now_ms);
+        let all = (0..times).flat_map(|_| bench.engine.take_dead(&|_| 1024, &mut bench.effects));
+        all.map(|it| it.seq).collect::<Vec<_>>()
+    };
+    take(NOW + 10, 5);
+    assert!(take(NOW + 20, 20).ends_with(&[keyed, last]));
 }
 
 #[test]
