@@ -250,9 +250,18 @@ impl OpenBatch {
         self.folder_version = 0;
     }
 
-    /// Returns a copy without spare capacity.
+    /// Drops the spare capacity, if there is enough of it to pay for a copy.
     #[must_use]
-    pub fn compacted(&self) -> OpenBatch {
+    pub fn shrunk(self) -> OpenBatch {
+        if self.bytes.capacity() - self.bytes.len() > self.bytes.len() / 8 {
+            self.compacted()
+        } else {
+            self
+        }
+    }
+
+    /// Returns a copy without spare capacity.
+    pub(crate) fn compacted(&self) -> OpenBatch {
         OpenBatch { bytes: self.bytes.as_slice().to_vec(), lanes: self.lanes.compacted(), ..*self }
     }
 

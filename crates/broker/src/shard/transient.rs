@@ -14,7 +14,8 @@ const UNNEEDED_MAX: usize = 256;
 /// The memory that a queue needs for one entry.
 const COPY_BYTES: usize = 16;
 
-/// An estimate of the memory that a message takes in addition to its own bytes.
+/// An estimate of the memory that a message takes in addition to its own bytes, without its part
+/// of the batch's overhead.
 const MESSAGE_OVERHEAD_BYTES: u64 = 64;
 
 /// A queue below this size accepts messages even when the others have used up all memory.
@@ -24,8 +25,9 @@ fn cost(copies: u64) -> usize {
     usize::try_from(copies).unwrap_or(usize::MAX).saturating_mul(COPY_BYTES)
 }
 
-fn memory_bytes(batch: &Batch) -> usize {
-    size_of::<Kept>() + size_of::<Batch>() + batch.capacity_bytes()
+/// Returns the memory that a batch takes in addition to its frames.
+fn overhead_bytes(batch: &Batch) -> usize {
+    size_of::<Kept>() + size_of::<Batch>() + batch.capacity_bytes() - batch.len_bytes()
 }
 
 #[derive(Debug)]
@@ -49,6 +51,9 @@ pub(crate) struct Transient {
     unneeded: usize,
     /// The size of the batches and of the queue entries that refer to them.
     bytes: usize,
+    /// The number of those entries, and the part of `bytes` that is neither a frame nor an entry.
+    copies: u64,
+    overhead_bytes: usize,
     pub(crate) bytes_max: usize,
     /// The queues whose publishers have been rejected or blocked, until they have capacity again.
     pub(crate) full: BTreeSet<QueueId>,
@@ -62,11 +67,14 @@ impl Transient {
         bodies: OpenBatch,
         (copies, account): (u64, &Arc<Account>),
     ) {
-        // Spare capacity can double a batch. A copy pays off only if the batch is likely to stay.
-        let batch = if self.is_backlogged() { bodies.compacted() } else { bodies }.seal();
+        // A copy pays off only if the batch is likely to stay.
+        let batch = if self.is_backlogged() { bodies.shrunk() } else { bodies }.seal();
         let Some((first, last)) = batch.span(LaneId(shard)) else { return };
         if copies > 0 {
-            let counted = memory_bytes(&batch) + cost(copies);
+            let overhead = overhead_bytes(&batch);
+            let counted = batch.len_bytes() + overhead + cost(copies);
+            self.copies += copies;
+            self.overhead_bytes += overhead;
             self.bytes += counted;
             account.add(counted);
             let (first, last, batch) = (first.0, last.0, Some(batch));
@@ -100,11 +108,14 @@ impl Transient {
         let Some(kept) = self.kept.get_mut(at) else { return };
         let copies = kept.copies.min(1);
         kept.copies -= copies;
+        self.copies -= copies;
         self.bytes -= cost(copies);
         if kept.copies == 0
             && let Some(batch) = kept.batch.take()
         {
-            self.bytes -= memory_bytes(&batch);
+            let overhead = overhead_bytes(&batch);
+            self.bytes -= batch.len_bytes() + overhead;
+            self.overhead_bytes -= overhead;
             kept.account.remove(kept.counted);
             self.unneeded += 1;
         }
@@ -139,7 +150,8 @@ impl Transient {
         let share = if is_mqtt_client { free / 2 } else { free.saturating_mul(2) };
         let share = share.max(QUEUE_BYTES_MIN.min(self.bytes_max / 64));
         let messages = counts.ready + counts.delayed + counts.leased;
-        self.is_scarce() && counts.bytes + messages * MESSAGE_OVERHEAD_BYTES > share as u64
+        let overhead = MESSAGE_OVERHEAD_BYTES + self.overhead_bytes as u64 / self.copies.max(1);
+        self.is_scarce() && counts.bytes + messages * overhead > share as u64
     }
 }
 
