@@ -287,7 +287,7 @@ impl ShardSession {
     fn explain_unmoved(&self, place: &str, count: u64) -> Finding {
         let letters = plural(count, "dead letter", "dead letters");
         let (reason, command) = if self.shard.is_disk_short() {
-            let reason = "They cannot move while the disk is full. Free some space on it. To \
+            let reason = "They cannot move while the disk is full. Free some disk space. To \
                 discard them instead, set the queue's dead-letter to none.";
             (reason, "courant health".to_owned())
         } else {

@@ -55,9 +55,9 @@ impl Warnings {
     }
 }
 
-/// What the mover has learned from its attempts.
+/// The state that moves share after they have failed.
 #[derive(Default)]
-struct Obstacles {
+struct Failures {
     warnings: Warnings,
     /// The last commit before a full WAL refused a move. The next commit ends the pause early.
     full_wal_at: Option<Ticket>,
@@ -68,18 +68,17 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
     let (mut waiting, mut tried) = (Waiting::default(), Stopwatch::start());
     let (mut is_behind, mut pause) = (true, PAUSE);
     let mut crossing = Crossing::of(shard);
-    let mut obstacles = Obstacles::default();
+    let mut failures = Failures::default();
     // The queues from which no dead letter can be taken, and since when.
     let mut stalled: HashMap<QueueId, Stopwatch> = HashMap::new();
     while !shutdown.park(pause) {
         is_behind = is_behind && shard.find_dead();
         while !shutdown.is_requested() {
-            let has_committed =
-                obstacles.full_wal_at.is_some_and(|it| shard.store.committed() > it);
+            let has_committed = failures.full_wal_at.is_some_and(|it| shard.store.committed() > it);
             if has_committed || tried.passed() >= PAUSE {
-                obstacles.full_wal_at = None;
+                failures.full_wal_at = None;
                 waiting.retry(&mut |it, paused| {
-                    shard.try_move(it, paused, crossing.as_mut(), &mut obstacles)
+                    shard.try_move(it, paused, crossing.as_mut(), &mut failures)
                 });
                 let loads = waiting.loads(crossing.iter().flat_map(Crossing::letters));
                 for (queue, (count, bytes)) in loads {
@@ -89,7 +88,7 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
                         stalled.remove(&queue);
                     } else if stalled.entry(queue).or_insert_with(Stopwatch::start).passed()
                         >= STALL
-                        && obstacles.warnings.is_due(queue, Warning::TooManyWait)
+                        && failures.warnings.is_due(queue, Warning::TooManyWait)
                     {
                         shard.warn_of_waiting(queue);
                     }
@@ -107,13 +106,13 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
             for next in dead {
                 stalled.remove(&next.queue);
                 waiting.offer(next, &mut |it, paused| {
-                    shard.try_move(it, paused, crossing.as_mut(), &mut obstacles)
+                    shard.try_move(it, paused, crossing.as_mut(), &mut failures)
                 });
             }
         }
         let is_crossing = crossing.as_ref().is_some_and(Crossing::is_busy);
         let rest = if is_crossing || !waiting.is_empty() { PAUSE } else { IDLE };
-        pause = if is_behind || obstacles.full_wal_at.is_some() { CATCHING_UP } else { rest };
+        pause = if is_behind || failures.full_wal_at.is_some() { CATCHING_UP } else { rest };
     }
 }
 
@@ -159,7 +158,7 @@ impl Shard {
         leaving: &mut Leaving,
         paused: &Paused,
         crossing: Option<&mut Crossing>,
-        obstacles: &mut Obstacles,
+        failures: &mut Failures,
     ) -> Result<(), Group> {
         let (mut group, committed) = (Group::Unread, self.store.committed());
         let Some(death) = self.death_of(leaving) else { return Ok(()) };
@@ -172,9 +171,9 @@ impl Shard {
             }
         });
         if moved == Ok(Err(Refusal::TooManyInFlight)) {
-            obstacles.full_wal_at.get_or_insert(committed);
+            failures.full_wal_at.get_or_insert(committed);
         }
-        let warnings = &mut obstacles.warnings;
+        let warnings = &mut failures.warnings;
         match moved {
             Ok(Ok(())) => {
                 if leaving.is_unroutable && warnings.is_due(leaving.queue, Warning::Unroutable) {
@@ -203,7 +202,7 @@ impl Shard {
             _ => {
                 let Some(redirected) = self.redirect_or_drop(leaving) else { return Ok(()) };
                 *leaving = redirected;
-                self.try_move(leaving, paused, None, obstacles)
+                self.try_move(leaving, paused, None, failures)
             }
         }
     }

@@ -92,6 +92,7 @@ impl Shard {
     pub(crate) fn limit_topology(&self, default_max_bytes: u64) -> bool {
         // The process is not at risk at a threshold below the default.
         let limit = self.alarms.memory_max_bytes().max(default_max_bytes);
+        // Unlike the alarm, this counts the program's code under `ulimit` too, as a reserve.
         let free = (limit / 100 * TOPOLOGY_PERCENT).saturating_sub(resident_bytes().unwrap_or(0));
         let (allowed, free) = (self.share_of(limit / TOPOLOGY_SHARES), self.share_of(free));
         self.lock().engine.limit_topology(allowed, free)

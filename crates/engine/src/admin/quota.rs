@@ -34,7 +34,7 @@ impl Engine {
     pub fn limit_topology(&mut self, allowed_bytes: u64, free_bytes: u64) -> bool {
         self.volatile.usage.topology_bytes_max =
             allowed_bytes.max(self.topology_bytes().saturating_add(free_bytes));
-        self.room_in_memory().is_err()
+        self.check_memory(0).is_err()
     }
 
     fn topology_bytes(&self) -> u64 {
@@ -43,9 +43,9 @@ impl Engine {
             + (self.durable.exchanges.len() + bindings) as u64 * BINDING_BYTES
     }
 
-    fn room_in_memory(&self) -> Result<(), Refusal> {
-        let has_room = self.topology_bytes() < self.volatile.usage.topology_bytes_max;
-        has_room.then_some(()).ok_or(Refusal::NamespaceQuota)
+    fn check_memory(&self, slack_bytes: u64) -> Result<(), Refusal> {
+        let bytes_max = self.volatile.usage.topology_bytes_max.saturating_add(slack_bytes);
+        (self.topology_bytes() < bytes_max).then_some(()).ok_or(Refusal::NamespaceQuota)
     }
 
     /// Lets namespaces have their own `max-connections` and `max-queues`. The function gets the
@@ -57,8 +57,10 @@ impl Engine {
     /// What the namespace of a session may not have more of, in words: `queues`, `bindings`.
     pub fn used_up(&self, session: SessionId) -> Option<String> {
         let namespace = self.volatile.sessions.get(session.0)?.namespace;
-        if self.room_in_memory().is_err() {
-            return Some("memory for queues, exchanges and bindings".to_owned());
+        if self.check_memory(0).is_err() {
+            let what = "memory for queues, exchanges and bindings, which all namespaces share and \
+                which depends on limits.memory_max_bytes";
+            return Some(what.to_owned());
         }
         let all = [
             ("queues", self.room_for_queue(namespace)),
@@ -72,7 +74,7 @@ impl Engine {
 
     /// Returns true if one queue more may be in a namespace.
     pub(crate) fn room_for_queue(&self, namespace: NamespaceId) -> Result<(), Refusal> {
-        self.room_in_memory()?;
+        self.check_memory(0)?;
         let Usage { quotas, queues, .. } = &self.volatile.usage;
         let (there, pending) = (queues.of(&namespace), &self.volatile.pending.queues);
         let own = self.own_limit(namespace, "max-queues");
@@ -83,7 +85,7 @@ impl Engine {
 
     /// Returns true if one exchange more may be in a namespace.
     pub(crate) fn room_for_exchange(&self, namespace: NamespaceId) -> Result<(), Refusal> {
-        self.room_in_memory()?;
+        self.check_memory(0)?;
         let max = self.volatile.usage.quotas.exchanges_per_namespace_max;
         let Some(space) = self.durable.namespaces.get(&namespace) else { return Ok(()) };
         let pending = &self.volatile.pending.exchanges;
@@ -97,7 +99,8 @@ impl Engine {
 
     /// Returns true if one binding more may be in a namespace.
     pub(crate) fn room_for_binding(&self, namespace: NamespaceId) -> Result<(), Refusal> {
-        self.room_in_memory()?;
+        // A subscriber's queue that has just been accepted must also get its binding.
+        self.check_memory(QUEUE_BYTES)?;
         let max = self.volatile.usage.quotas.bindings_per_namespace_max;
         let (durable, volatile) = (&self.durable.bindings, &self.volatile.bindings);
         let there = durable.count_in(namespace) + volatile.count_in(namespace);

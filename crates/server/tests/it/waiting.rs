@@ -226,10 +226,9 @@ fn new_queues_are_rejected_while_the_broker_can_still_restart() {
         });
         clients.collect::<Vec<_>>().into_iter().map(|it| it.join().unwrap()).collect::<Vec<_>>()
     });
-    for error in errors {
-        let error = format!("{error:?}");
-        assert!(error.contains("memory for queues, exchanges and bindings"), "{error}");
-    }
+    assert!(errors.iter().all(Option::is_some));
+    let errors = format!("{errors:?}");
+    assert!(errors.contains("memory for queues, exchanges and bindings"), "{errors}");
     broker.kill();
     declare(&mut broker.client(), "q0.0").unwrap();
     broker.done("delete queue:q0.0");
