@@ -68,7 +68,6 @@ pub(crate) struct Watch {
     budget: Arc<Budget>,
     /// The default threshold of the memory alarm on this machine.
     default_max_bytes: u64,
-    was_topology_full: bool,
     /// The alarms that were active after the last check.
     known: AlarmSet,
     /// The memory usage and the free disk space at the start of their alarms.
@@ -84,7 +83,6 @@ impl Watch {
             shard,
             budget,
             default_max_bytes: memory::percent_bytes(memory::SHARE_PERCENT),
-            was_topology_full: false,
             known: AlarmSet::default(),
             first_used_bytes: None,
             first_free_bytes: None,
@@ -106,7 +104,7 @@ impl Watch {
             shard.store.free_cache();
         }
         shard.limit_route_caches();
-        self.check_topology();
+        shard.limit_topology(self.default_max_bytes);
         // An alarm that a publisher raised may have cleared already, and that publisher must be
         // notified.
         if now == before && now == self.known {
@@ -142,16 +140,6 @@ impl Watch {
             free_bytes: space.map(|it| it.available),
             volume_bytes: space.map_or(0, |it| it.total),
             is_full: shard.store.is_nearly_full(),
-        }
-    }
-
-    fn check_topology(&mut self) {
-        let is_full = self.shard.limit_topology(self.default_max_bytes);
-        if !std::mem::replace(&mut self.was_topology_full, is_full) && is_full {
-            tracing::warn!(
-                "there is no memory for more queues, exchanges, bindings or MQTT sessions, so new \
-                 ones are rejected; remove unused ones, or give the broker more memory"
-            );
         }
     }
 

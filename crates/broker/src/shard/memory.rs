@@ -3,7 +3,7 @@
 use super::Shard;
 use super::state::State;
 use crate::limits::ROUTE_CACHE_BYTES_MAX;
-use crate::memory::parts::{NEAR_RLIMIT, Part, Parts};
+use crate::memory::parts::{NEAR_RLIMIT, Part, Parts, TOPOLOGY_FULL};
 use crate::memory::resident_bytes;
 use crate::memory::routes::RouteBudget;
 use crate::stats::Stats;
@@ -34,6 +34,8 @@ pub(crate) struct ShardMemory {
     is_index_full: AtomicBool,
     /// Whether only the process's resource limit causes the memory alarm.
     pub(crate) is_near_rlimit: AtomicBool,
+    /// Whether new queues, exchanges and bindings were rejected at the last check.
+    pub(crate) is_topology_full: AtomicBool,
     pub(crate) routes: Arc<RouteBudget>,
     pub(crate) retained_topic_bytes: AtomicU64,
     /// The result of the last measurement.
@@ -88,14 +90,16 @@ impl Shard {
     }
 
     /// Limits the queues, exchanges and bindings, which no alarm stops and no consumer frees.
-    /// Returns true if no more can be added.
-    pub(crate) fn limit_topology(&self, default_max_bytes: u64) -> bool {
+    pub(crate) fn limit_topology(&self, default_max_bytes: u64) {
         // The process is not at risk at a threshold below the default.
         let limit = self.alarms.memory_max_bytes().max(default_max_bytes);
         // Unlike the alarm, this counts the program's code under `ulimit` too, as a reserve.
         let free = (limit / 100 * TOPOLOGY_PERCENT).saturating_sub(resident_bytes().unwrap_or(0));
         let (allowed, free) = (self.share_of(limit / TOPOLOGY_SHARES), self.share_of(free));
-        self.lock().engine.limit_topology(allowed, free)
+        let is_full = self.lock().engine.limit_topology(allowed, free);
+        if !self.memory.is_topology_full.swap(is_full, Ordering::Relaxed) && is_full {
+            tracing::warn!("{TOPOLOGY_FULL}");
+        }
     }
 
     /// Measures the parts of the shard's memory.

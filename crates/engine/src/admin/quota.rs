@@ -30,11 +30,13 @@ impl Engine {
     }
 
     /// Limits the estimated memory of queues, exchanges and bindings to `allowed_bytes`, or to what
-    /// they take now plus `free_bytes` if that is more. Returns true if no more can be added.
+    /// they take now plus `free_bytes` if that is more. Returns true if they had reached the
+    /// previous limit, or have reached the new one.
     pub fn limit_topology(&mut self, allowed_bytes: u64, free_bytes: u64) -> bool {
+        let was_full = self.check_memory(0).is_err();
         self.volatile.usage.topology_bytes_max =
             allowed_bytes.max(self.topology_bytes().saturating_add(free_bytes));
-        self.check_memory(0).is_err()
+        was_full || self.check_memory(0).is_err()
     }
 
     fn topology_bytes(&self) -> u64 {

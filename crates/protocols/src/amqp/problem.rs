@@ -133,7 +133,7 @@ pub(super) fn queue_problem(refusal: Refusal, name: &str) -> Problem {
 /// Like [`queue_problem`], but keeps the texts that name more than the queue.
 pub(super) fn admin_problem(refused: courant::Refused, queue: &str) -> Problem {
     match refused.refusal {
-        Refusal::NotAllowed | Refusal::CrossShard => refused.into(),
+        Refusal::NotAllowed | Refusal::CrossShard | Refusal::NamespaceQuota => refused.into(),
         refusal => queue_problem(refusal, queue),
     }
 }

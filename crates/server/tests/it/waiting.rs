@@ -229,6 +229,11 @@ fn new_queues_are_rejected_while_the_broker_can_still_restart() {
     assert!(errors.iter().all(Option::is_some));
     let errors = format!("{errors:?}");
     assert!(errors.contains("memory for queues, exchanges and bindings"), "{errors}");
+    let (mut client, mut names) = (broker.client(), (0..).map(|number| format!("r{number}")));
+    until("explain names the limit", || {
+        names.find(|name| declare(&mut client, name).is_err());
+        broker.run("explain").stdout.contains("no memory for new queues")
+    });
     broker.kill();
     declare(&mut broker.client(), "q0.0").unwrap();
     broker.done("delete queue:q0.0");
