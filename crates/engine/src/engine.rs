@@ -8,7 +8,7 @@
 //! One append to the WAL survives a crash entirely or not at all, so related records are appended
 //! together.
 
-use crate::access::{Operation, Principal};
+use crate::access::Principal;
 use crate::conditions::Conditions;
 use crate::delivery::Cause;
 use crate::effect::Effects;
@@ -18,7 +18,7 @@ use crate::limits::{CHUNK_ENTRIES, MESSAGE_BYTES_MAX, SEQ_BLOCK};
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::queue::chunk::states::StateSet;
 use crate::queue::page::LoadError;
-use crate::queue::{Queue, QueueCounts, QueuePolicies};
+use crate::queue::{Queue, QueuePolicies};
 use crate::record::{Record, SeqRange, Targets};
 use crate::refusal::Refusal;
 use crate::state::denial::LastDenial;
@@ -507,99 +507,6 @@ impl Engine {
     /// What is left of long queues that are gone. Dropping it takes a while: not under a lock.
     pub fn take_remains(&mut self) -> Vec<Remains> {
         std::mem::take(&mut self.volatile.durable_remains)
-    }
-
-    /// How a queue is doing.
-    pub fn counts(&self, id: QueueId) -> Option<QueueCounts> {
-        self.queues.get(id).map(Queue::counts)
-    }
-
-    /// The policies of a queue.
-    pub fn queue_policies(&self, id: QueueId) -> Option<&QueuePolicies> {
-        self.queues.get(id).map(|queue| &queue.policies)
-    }
-
-    /// The name of a queue, and the namespace it is in.
-    pub fn queue_name(&self, id: QueueId) -> Option<(&Name, &Name)> {
-        let queue = self.queues.get(id)?;
-        Some((&self.durable.namespaces.get(&queue.namespace)?.name, &queue.name))
-    }
-
-    /// The name of a namespace.
-    pub fn namespace_name(&self, id: NamespaceId) -> Option<Name> {
-        self.durable.namespaces.get(&id).map(|space| space.name.clone())
-    }
-
-    /// The name of an exchange, if it still exists.
-    pub fn exchange_name(&self, id: ExchangeId) -> Option<&Name> {
-        self.durable.exchanges.get(&id).map(|exchange| &exchange.name)
-    }
-
-    /// The number of a queue that the session may use so.
-    pub fn queue_of(
-        &self,
-        session: SessionId,
-        operation: Operation,
-        name: &str,
-    ) -> Result<QueueId, Refusal> {
-        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
-        let found = self.find_queue(who.namespace, name);
-        match found.and_then(|id| self.queues.get(id)) {
-            Some(queue) => who.allow_queue(session.0, operation, queue)?,
-            None => who.allow(operation, name)?,
-        }
-        self.find_open_queue((session, who.namespace), name)
-    }
-
-    /// The number of an exchange that the session may use so.
-    pub fn exchange_of(
-        &self,
-        session: SessionId,
-        operation: Operation,
-        name: &str,
-    ) -> Result<ExchangeId, Refusal> {
-        let session = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
-        session.allow(operation, name)?;
-        self.find_exchange(session.namespace, name).ok_or(Refusal::NoSuchExchange)
-    }
-
-    /// Every queue of the shard with its counts, durable ones first.
-    pub fn queues(&self) -> Vec<(Name, QueueId, QueueCounts)> {
-        let mut all: Vec<_> =
-            self.each_queue().map(|(name, id, counts)| (name.clone(), id, counts)).collect();
-        all.sort_unstable_by_key(|(_, id, _)| *id);
-        all
-    }
-
-    /// Like [`Self::queues`], in any order and without the memory for a list.
-    pub fn each_queue(&self) -> impl Iterator<Item = (&Name, QueueId, QueueCounts)> {
-        self.queues.iter().map(|queue| (&queue.name, queue.id, queue.counts()))
-    }
-
-    /// Returns the limit `name` from the metadata of a namespace, or `usize::MAX` if it has none.
-    pub(crate) fn own_limit(&self, namespace: NamespaceId, name: &str) -> usize {
-        let metadata =
-            self.durable.namespaces.get(&namespace).and_then(|it| it.state.metadata.as_deref());
-        metadata
-            .zip(self.volatile.usage.read_limit)
-            .and_then(|(it, read)| read(it, name))
-            .unwrap_or(usize::MAX)
-    }
-
-    /// Like [`Self::queues`], for one namespace and in any order.
-    pub fn queues_in(&self, namespace: &str) -> Vec<(Name, QueueId, QueueCounts)> {
-        let id = self.durable.namespace_names.get(namespace);
-        let all = self.queues.iter().filter(|queue| Some(&queue.namespace) == id);
-        all.map(|queue| (queue.name.clone(), queue.id, queue.counts())).collect()
-    }
-
-    /// Every queue with its namespace, and how it is doing.
-    pub fn all_queues(&self) -> Vec<(Name, Name, QueueCounts)> {
-        let counted = |queue: &Queue| {
-            let space = self.durable.namespaces.get(&queue.namespace)?;
-            Some((space.name.clone(), queue.name.clone(), queue.counts()))
-        };
-        self.queues.iter().filter_map(counted).collect()
     }
 }
 

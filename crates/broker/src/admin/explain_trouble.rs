@@ -14,7 +14,6 @@ use courant_engine::{
     DeadLetters, ExchangeKind, ListedQueue, MessageId, QueueOwner, Refusal, Repeated, ReturnCause,
     Unbound,
 };
-use std::sync::atomic::Ordering;
 
 impl Session {
     /// Describes the problems of the cluster and the broker, and the stuck queues of the namespace.
@@ -28,10 +27,6 @@ impl Session {
         all.extend(overview.problems.iter().map(|it| Finding::new(format!("Broker: {it}."), "")));
         if overview.problems.iter().any(|it| parts::problems().any(|known| known == *it)) {
             all.extend(Box::pin(self.explain_memory()).await);
-        }
-        if self.local().shard.memory.is_topology_full.load(Ordering::Relaxed) {
-            let sentence = format!("Broker: {}.", parts::TOPOLOGY_FULL);
-            all.push(Finding::new(sentence, "courant ls queues"));
         }
         all.extend(self.local().explain_logins());
         all.extend(Box::pin(self.explain_schedules()).await);

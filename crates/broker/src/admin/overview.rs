@@ -7,6 +7,7 @@ use crate::admin::explain::Finding;
 use crate::clock::{EngineTime, Now};
 use crate::jobs::history::Point;
 use crate::jobs::sample::{self, Rates, Row, Sample};
+use crate::memory::parts::TOPOLOGY_FULL;
 use crate::session::Session;
 use crate::session::local::ShardSession;
 use crate::shard::Shard;
@@ -35,9 +36,9 @@ const SHUTTING_DOWN: &str = "the broker is shutting down";
 const CLOCK_SET_BACK: &str =
     "schedules are waiting because the clock was set back: see `courant schedule ls`";
 /// The problems in the overview that do not fail a health check.
-pub const NOTICES: [&str; 2] = [CLOCK_SET_BACK, crate::push::DRILL];
+pub const NOTICES: [&str; 3] = [CLOCK_SET_BACK, crate::push::DRILL, TOPOLOGY_FULL];
 /// The problems that a shard can have, in addition to those of [`crate::memory::parts`].
-pub(crate) const PROBLEMS: [&str; 7] = [
+pub(crate) const PROBLEMS: [&str; 8] = [
     LOG_FAILED,
     DATABASE_UNAVAILABLE,
     MEMORY_LOW,
@@ -45,6 +46,7 @@ pub(crate) const PROBLEMS: [&str; 7] = [
     SHUTTING_DOWN,
     CLOCK_SET_BACK,
     crate::push::DRILL,
+    TOPOLOGY_FULL,
 ];
 
 /// The disk usage of the data directory's volume.
@@ -455,6 +457,8 @@ impl ShardSession {
         let waits = self.shard.has_waiting_schedules.load(Ordering::Relaxed);
         overview.problems.extend(waits.then_some(CLOCK_SET_BACK));
         overview.problems.extend(self.shard.pushes.drill.get());
+        let is_full = self.shard.memory.is_topology_full.load(Ordering::Relaxed);
+        overview.problems.extend(is_full.then_some(TOPOLOGY_FULL));
         overview.stuck = self.stuck(&view).await;
         Ok(overview)
     }

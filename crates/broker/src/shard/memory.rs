@@ -24,7 +24,7 @@ const ROUTE_SHARES: u64 = 16;
 /// Queues, exchanges and bindings can always use this part of the memory limit.
 const TOPOLOGY_SHARES: u64 = 2;
 /// They can use more until the process takes this much of the limit. The rest is a reserve for
-/// restarts and snapshots, which need memory for each of them.
+/// restarts and snapshots, whose memory grows with the number of queues.
 const TOPOLOGY_PERCENT: u64 = 80;
 
 #[derive(Debug, Default)]

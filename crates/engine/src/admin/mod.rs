@@ -9,6 +9,7 @@ mod cross_shard;
 mod definition;
 mod exclusive;
 pub(crate) mod list;
+mod lookup;
 pub(crate) mod owner;
 pub(crate) mod push;
 pub(crate) mod quota;

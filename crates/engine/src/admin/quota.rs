@@ -30,12 +30,16 @@ impl Engine {
     }
 
     /// Limits the estimated memory of queues, exchanges and bindings to `allowed_bytes`, or to what
-    /// they take now plus `free_bytes` if that is more. Returns true if they had reached the
-    /// previous limit, or have reached the new one.
+    /// they take now plus `free_bytes` if that is more. While no memory is free, the limit stays
+    /// where it is. Returns true if they have reached the previous limit or the new one.
     pub fn limit_topology(&mut self, allowed_bytes: u64, free_bytes: u64) -> bool {
-        let was_full = self.check_memory(0).is_err();
-        self.volatile.usage.topology_bytes_max =
-            allowed_bytes.max(self.topology_bytes().saturating_add(free_bytes));
+        let (was_full, bytes) = (self.check_memory(0).is_err(), self.topology_bytes());
+        let usage = &mut self.volatile.usage;
+        let is_fixed = free_bytes == 0 && usage.has_no_free_memory;
+        let max =
+            if is_fixed { usage.topology_bytes_max } else { bytes.saturating_add(free_bytes) };
+        usage.topology_bytes_max = allowed_bytes.max(max);
+        usage.has_no_free_memory = free_bytes == 0;
         was_full || self.check_memory(0).is_err()
     }
 
@@ -56,12 +60,22 @@ impl Engine {
         self.volatile.usage.read_limit = Some(read);
     }
 
+    /// Returns the limit `name` from the metadata of a namespace, or `usize::MAX` if it has none.
+    pub(crate) fn own_limit(&self, namespace: NamespaceId, name: &str) -> usize {
+        let metadata =
+            self.durable.namespaces.get(&namespace).and_then(|it| it.state.metadata.as_deref());
+        metadata
+            .zip(self.volatile.usage.read_limit)
+            .and_then(|(it, read)| read(it, name))
+            .unwrap_or(usize::MAX)
+    }
+
     /// What the namespace of a session may not have more of, in words: `queues`, `bindings`.
     pub fn used_up(&self, session: SessionId) -> Option<String> {
         let namespace = self.volatile.sessions.get(session.0)?.namespace;
         if self.check_memory(0).is_err() {
-            let what = "memory for queues, exchanges and bindings, which all namespaces share and \
-                which depends on limits.memory_max_bytes";
+            let what = "memory for queues, exchanges and bindings, which is one part of \
+                limits.memory_max_bytes for all namespaces";
             return Some(what.to_owned());
         }
         let all = [
@@ -77,6 +91,11 @@ impl Engine {
     /// Returns true if one queue more may be in a namespace.
     pub(crate) fn room_for_queue(&self, namespace: NamespaceId) -> Result<(), Refusal> {
         self.check_memory(0)?;
+        self.check_queue_quota(namespace)
+    }
+
+    /// Like [`Self::room_for_queue`], without the limit on memory.
+    pub(crate) fn check_queue_quota(&self, namespace: NamespaceId) -> Result<(), Refusal> {
         let Usage { quotas, queues, .. } = &self.volatile.usage;
         let (there, pending) = (queues.of(&namespace), &self.volatile.pending.queues);
         let own = self.own_limit(namespace, "max-queues");

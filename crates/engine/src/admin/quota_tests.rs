@@ -201,3 +201,35 @@ fn counts_never_drift() {
         assert_eq!(bindings_of(&engine, false), bindings_of(&bench.engine, false), "{seed}");
     }
 }
+
+#[test]
+fn without_free_memory_the_limit_of_the_topology_stays_where_it_is() {
+    let (mut engine, mut effects) = (Engine::default(), Effects::default());
+    engine.apply(&engine.opening(), &mut effects);
+    let session = engine.attach("/", Arc::new(Principal::unrestricted("x"))).expect("there is /");
+    let mut change = |engine: &mut Engine, request| {
+        let admission = engine.admit_topology(session, request, &mut effects)?;
+        if let Admission::Log(record) = admission {
+            engine.apply(&record, &mut effects);
+        }
+        Ok::<_, Refusal>(())
+    };
+    let declare = |name| Topology::DeclareQueue(name, QueueOptions::default());
+    let exchange = Topology::DeclareExchange("e", ExchangeOptions::of(ExchangeKind::Topic));
+    for request in [declare("a"), declare("b"), exchange] {
+        change(&mut engine, request).expect("there is no limit yet");
+    }
+    assert!(engine.limit_topology(0, 0));
+    let delete = Topology::DeleteQueue { name: "b", if_empty: false, if_unused: false };
+    change(&mut engine, delete).expect("deleting is allowed");
+    engine.limit_topology(0, 0);
+    assert_eq!(change(&mut engine, declare("c")), Ok(()));
+    let accepted = NAMES.iter().filter(|key| {
+        engine.limit_topology(0, 0);
+        let bind = Topology::Bind { exchange: "e", to: BindTo::Queue("a"), key: key.as_bytes() };
+        change(&mut engine, bind).is_ok()
+    });
+    assert_eq!(accepted.count(), 2);
+    let queue = engine.queues()[0].1;
+    assert!(matches!(engine.declare_dead_letter_queue(queue), Ok(Admission::Log(_))));
+}

@@ -233,7 +233,7 @@ impl Engine {
             return Ok(Admission::Done);
         }
         if there.policies.dead_letters() != DeadLetters::Own {
-            self.room_for_queue(namespace)?;
+            self.check_queue_quota(namespace)?;
         }
         self.declare_durable(namespace, name, &QueuePolicies::default())
     }

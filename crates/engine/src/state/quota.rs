@@ -59,6 +59,8 @@ pub(crate) struct Usage {
     /// The limit for the estimated memory of all queues, exchanges and bindings.
     #[default(u64::MAX)]
     pub(crate) topology_bytes_max: u64,
+    /// Whether the process had no memory to spare when that limit was last updated.
+    pub(crate) has_no_free_memory: bool,
 }
 
 impl Usage {
