@@ -4,10 +4,10 @@
 //! queues together. Later ones are *parked*: they only get a state, so their entries can leave
 //! memory. They follow in *passes*, each in the order of the queue.
 //!
-//! A message that dies during a pass can wait for the next one. Scattered deadlines park a few
-//! letters in every chunk, so the search would otherwise keep returning to the first chunks. It
-//! returns only for a letter that must not be overtaken: one with an ordering key, or one that
-//! expired no later than others in the pass.
+//! A message without an ordering key that expires during a pass waits for the next one, unless it
+//! expired no later than others in the pass. Scattered deadlines park a few letters in every chunk,
+//! so the search would otherwise keep returning to the first chunks. No other letter waits for the
+//! next pass once the search has passed it: the two passes are merged instead.
 
 use super::chunk::states::{State, StateSet};
 use super::chunks::{Entry, Next, Position};
@@ -40,12 +40,12 @@ struct Pass {
 
 impl Pass {
     fn include(&mut self, position: Position) {
+        self.extend(position..position.after());
+    }
+
+    fn extend(&mut self, more: Range<Position>) {
         let Range { start, end } = self.positions;
-        self.positions = if start < end {
-            start.min(position)..end.max(position.after())
-        } else {
-            position..position.after()
-        };
+        self.positions = if start < end { start.min(more.start)..end.max(more.end) } else { more };
     }
 }
 
@@ -57,7 +57,7 @@ pub(crate) struct DeadLetterList {
     /// The number of letters that the mover has taken, and that wait for their destination.
     pub(crate) held_by_mover: u64,
     parked: u64,
-    /// What is left of the current pass. Each parked message belongs to it or to the next.
+    /// The remaining part of the current pass. Each parked message belongs to it or to the next.
     pass: Pass,
     /// Its `expired_ms` is the latest deadline of any message that was parked on expiry.
     next_pass: Pass,
@@ -105,15 +105,21 @@ impl DeadLetterList {
         self.listed.drain(..count)
     }
 
-    fn park(&mut self, position: Position, joins_pass: bool) {
+    /// `deadline_ms` is only set for a message that has expired and has no ordering key.
+    fn park(&mut self, position: Position, deadline_ms: Option<u64>) {
         if self.parked == 0 {
             self.pass.positions = Range::default();
         }
         self.parked += 1;
-        if joins_pass && position < self.pass.positions.end {
-            self.pass.positions.start = self.pass.positions.start.min(position);
-        } else {
+        let Range { start, end } = self.pass.positions;
+        if position >= end || deadline_ms.is_some_and(|it| it > self.pass.expired_ms) {
             self.next_pass.include(position);
+        } else if position < start && deadline_ms.is_none() {
+            // Otherwise, each return would skip the same letters of the next pass again.
+            self.next_pass.extend(position..end);
+            self.start_next_pass();
+        } else {
+            self.pass.positions.start = start.min(position);
         }
     }
 
@@ -154,8 +160,7 @@ impl Queue {
             if is_expired {
                 dead.next_pass.expired_ms = dead.next_pass.expired_ms.max(has.deadline_ms);
             }
-            let is_due = is_expired && has.deadline_ms <= dead.pass.expired_ms;
-            dead.park(entry.position, has.key != 0 || is_due);
+            dead.park(entry.position, (is_expired && has.key == 0).then_some(has.deadline_ms));
             self.stored.chunks.set_state(entry.position, State::Dead);
         } else {
             self.dead.push(self.leaving(entry, cause));

@@ -77,12 +77,18 @@ impl Bench {
     /// What the records that are due say, applied.
     fn commit(&mut self) -> Vec<(Cause, Vec<(u64, u64)>)> {
         let mut settled = Vec::new();
-        let mut deleted = Vec::new();
+        let (mut deleted, mut returned) = (Vec::new(), Vec::new());
         self.engine.write_settles(|_, record| match *record {
+            Record::Returned { cause, messages, .. } => returned.push((cause, messages.to_vec())),
             Record::Settled { cause, ranges, .. } => settled.push((cause, ranges.to_vec())),
             Record::QueueDeleted { id } => deleted.push(id),
             _ => {}
         });
+        for (cause, messages) in &returned {
+            let (queue, cause) = (Q, *cause);
+            let record = Record::Returned { queue, cause, time_ms: 0, messages, text: "", note: 0 };
+            self.engine.apply(&record, &mut self.effects);
+        }
         for (cause, ranges) in &settled {
             let record = Record::Settled { queue: Q, cause: *cause, ranges };
             self.engine.apply(&record, &mut self.effects);
@@ -292,6 +298,26 @@ fn expired_messages_with_a_key_do_not_wait_for_the_next_pass() {
     };
     take(NOW + 10, 5);
     assert!(take(NOW + 20, 20).ends_with(&[keyed, last]));
+}
+
+#[test]
+fn messages_that_are_rejected_during_a_pass_stay_in_order() {
+    let mut bench = Bench::new(QueueOptions { max_attempts: Some(1), ..QueueOptions::default() });
+    (0..5 * 4096).for_each(|_| _ = bench.publish(NEVER));
+    bench.subscribe(5 * 4096, Settling::Manual);
+    let (late, early): (Vec<_>, Vec<_>) =
+        bench.dispatch(NOW).into_iter().partition(|(seq, _)| seq % 1000 == 0);
+    let mut moved = Vec::new();
+    for (rejected, steps) in [(&early, 5), (&late, 40)] {
+        rejected.iter().for_each(|(_, handle)| bench.settle(*handle, Verdict::Reject, NOW));
+        bench.commit();
+        for _ in 0..steps {
+            moved.extend(bench.engine.take_dead(&|_| 1024, &mut bench.effects));
+        }
+    }
+    assert_eq!(moved.len(), 5 * 4096);
+    let moved: Vec<_> = moved.iter().map(|it| it.seq).filter(|seq| seq % 1000 == 0).collect();
+    assert!(moved.is_sorted(), "{moved:?}");
 }
 
 #[test]
