@@ -6,32 +6,55 @@
 use courant_engine::effect::{Departures, FailedDelivery};
 use courant_engine::{Cause, QueueId, delivery::Outcome};
 use courant_wire::admin::MessageEvent;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// The most bytes of a consumer's name that are kept.
 const CONSUMER_BYTES_MAX: usize = 80;
 const SEARCH_PAUSE_MS: u64 = 60_000;
+/// The number of full generations that a map keeps.
+const GENERATIONS: usize = 8;
 
-/// A map of two generations. When the newer one has `MAX` entries, the older one is dropped.
+type Key<K> = (u64, Option<K>);
+
+/// A map that keeps at least its last `MIN` entries, and forgets a generation at a time.
 #[derive(smart_default::SmartDefault)]
-struct Recent<K, V, const MAX: usize> {
-    maps: [BTreeMap<(u64, Option<K>), V>; 2],
-    /// When each generation began, or 0 for the first one.
-    starts_ms: [u64; 2],
+struct Recent<K, V, const MIN: usize> {
+    /// The full generations, oldest first. A sorted list takes half the memory of a tree.
+    full: VecDeque<Generation<K, V>>,
+    newest: BTreeMap<Key<K>, V>,
+    /// When the last forgotten generation ended, or 0.
+    since_ms: u64,
 }
 
-impl<K: Ord, V: Default, const MAX: usize> Recent<K, V, MAX> {
+struct Generation<K, V> {
+    sorted: Box<[(Key<K>, V)]>,
+    ended_ms: u64,
+}
+
+impl<K: Ord, V: Default, const MIN: usize> Recent<K, V, MIN> {
     fn entry(&mut self, number: u64, key: K, now_ms: u64) -> &mut V {
-        if self.maps[1].len() >= MAX {
-            self.maps[0] = std::mem::take(&mut self.maps[1]);
-            self.starts_ms = [self.starts_ms[1], now_ms];
+        if self.newest.len() >= MIN.div_ceil(GENERATIONS) {
+            self.end_generation(now_ms);
         }
-        self.maps[1].entry((number, Some(key))).or_default()
+        self.newest.entry((number, Some(key))).or_default()
+    }
+
+    #[cold]
+    fn end_generation(&mut self, ended_ms: u64) {
+        if self.full.len() == GENERATIONS {
+            self.since_ms = self.full.pop_front().map_or(0, |it| it.ended_ms);
+        }
+        let sorted = std::mem::take(&mut self.newest).into_iter().collect();
+        self.full.push_back(Generation { sorted, ended_ms });
     }
 
     fn of(&self, number: u64) -> impl Iterator<Item = (&K, &V)> {
-        let range = move || (number, None)..(number.saturating_add(1), None);
-        let all = self.maps.iter().flat_map(move |map| map.range(range()));
+        let full = self.full.iter().flat_map(move |Generation { sorted, .. }| {
+            let first = sorted.partition_point(|(key, _)| key.0 < number);
+            sorted.iter().skip(first).take_while(move |(key, _)| key.0 == number)
+        });
+        let newest = self.newest.range((number, None)..(number.saturating_add(1), None));
+        let all = full.map(|(key, value)| (key, value)).chain(newest);
         all.filter_map(|((_, key), value)| Some((key.as_ref()?, value)))
     }
 }
@@ -105,7 +128,7 @@ impl History {
 
     /// Returns the time back to which the end of every message is known.
     pub(crate) fn since_ms(&self) -> u64 {
-        self.started_ms.max(self.departures.starts_ms[0]).max(self.new_seqs.starts_ms[0])
+        self.started_ms.max(self.departures.since_ms).max(self.new_seqs.since_ms)
     }
 }
 
@@ -138,7 +161,7 @@ mod tests {
     #[test]
     fn old_departures_are_forgotten_and_the_horizon_follows() {
         let mut history = History::default();
-        for block in 0..130_000 {
+        for block in 0..125_000 {
             let (queue, cause) = (QueueId(1), Cause::Acked);
             let it = Departures { block, members: 0b10, queue, cause, is_moved: false };
             history.note_departures(&it, block);
