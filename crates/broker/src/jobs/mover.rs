@@ -55,11 +55,11 @@ impl Warnings {
     }
 }
 
-/// The state that moves share after they have failed.
+/// What the mover remembers about failed moves.
 #[derive(Default)]
 struct Failures {
     warnings: Warnings,
-    /// The last commit before a full WAL refused a move. The next commit ends the pause early.
+    /// The last commit before a full WAL rejected a move. The next commit ends the pause early.
     full_wal_at: Option<Ticket>,
 }
 

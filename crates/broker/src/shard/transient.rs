@@ -18,6 +18,10 @@ const COPY_BYTES: usize = 16;
 /// of the batch's overhead.
 const MESSAGE_OVERHEAD_BYTES: u64 = 64;
 
+/// The most overhead of batches that is charged to one message. Any more is the spare capacity of
+/// large messages, which must not count against other queues.
+const BATCH_OVERHEAD_BYTES_MAX: u64 = 512;
+
 /// A queue below this size accepts messages even when the others have used up all memory.
 const QUEUE_BYTES_MIN: usize = 256 << 10;
 
@@ -150,7 +154,8 @@ impl Transient {
         let share = if is_mqtt_client { free / 2 } else { free.saturating_mul(2) };
         let share = share.max(QUEUE_BYTES_MIN.min(self.bytes_max / 64));
         let messages = counts.ready + counts.delayed + counts.leased;
-        let overhead = MESSAGE_OVERHEAD_BYTES + self.overhead_bytes as u64 / self.copies.max(1);
+        let batch_overhead = self.overhead_bytes as u64 / self.copies.max(1);
+        let overhead = MESSAGE_OVERHEAD_BYTES + batch_overhead.min(BATCH_OVERHEAD_BYTES_MAX);
         self.is_scarce() && counts.bytes + messages * overhead > share as u64
     }
 }
