@@ -2,8 +2,12 @@
 //! [`Refusal`](crate::Refusal).
 
 use courant_engine::Refusal;
+use courant_engine::limits::TOPOLOGY_MEMORY;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+pub(crate) const TOPOLOGY_FULL: &str = "there is no memory for new queues, exchanges, bindings or \
+    MQTT sessions, so they are rejected: remove unused ones, or give the broker more memory";
 
 /// The reason why a broker could not be opened.
 #[derive(Debug, Error)]
@@ -177,5 +181,13 @@ impl Refused {
     /// Returns an error whose message names `subject`.
     pub fn about(refusal: Refusal, subject: &str) -> Self {
         Self { refusal, sentence: refusal.explain(subject) }
+    }
+
+    /// Returns the error for the limit that [`Session::used_up`](crate::Session::used_up) names.
+    pub fn of_quota(used_up: Option<&str>) -> Self {
+        match used_up {
+            Some(TOPOLOGY_MEMORY) => Self::new(Refusal::NamespaceQuota, TOPOLOGY_FULL),
+            quota => Self::about(Refusal::NamespaceQuota, quota.unwrap_or("names")),
+        }
     }
 }

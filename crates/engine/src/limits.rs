@@ -89,3 +89,6 @@ pub const POLICIES_COMPILED_BYTES_MAX: usize = 64 << 20;
 pub const ARGUMENTS_BYTES_MAX: usize = 60_000;
 /// The most labels of one binding.
 pub const BINDING_LABELS_MAX: usize = 1000;
+
+/// The name of the limit that all namespaces share, in the result of [`crate::Engine::used_up`].
+pub const TOPOLOGY_MEMORY: &str = "memory for queues, exchanges and bindings";

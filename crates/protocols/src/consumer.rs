@@ -184,8 +184,7 @@ pub(crate) async fn refused(
 ) -> Refused {
     match refusal {
         Refusal::NamespaceQuota => {
-            let quota = session.routed().used_up(name).await;
-            Refused::about(refusal, quota.as_deref().unwrap_or("names"))
+            Refused::of_quota(session.routed().used_up(name).await.as_deref())
         }
         refusal => about_destination(refusal, kind, name),
     }

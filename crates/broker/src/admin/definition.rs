@@ -214,7 +214,7 @@ impl ShardSession {
     /// Names the quota or the permission that an error is about. This also reports a denial.
     pub(crate) fn with_details(&self, refused: Refused) -> Refused {
         if refused.refusal == Refusal::NamespaceQuota {
-            return Refused::about(refused.refusal, self.used_up().as_deref().unwrap_or("names"));
+            return Refused::of_quota(self.used_up().as_deref());
         }
         self.reporter.report(refused)
     }

@@ -5,9 +5,9 @@
 
 use crate::admin::explain::Finding;
 use crate::clock::{EngineTime, Now};
+use crate::error::TOPOLOGY_FULL;
 use crate::jobs::history::Point;
 use crate::jobs::sample::{self, Rates, Row, Sample};
-use crate::memory::parts::TOPOLOGY_FULL;
 use crate::session::Session;
 use crate::session::local::ShardSession;
 use crate::shard::Shard;

@@ -8,8 +8,6 @@ pub(crate) const LOW_OTHERWISE: &str = "memory is low, although messages and cac
     of it: raise limits.memory_max_bytes, or remove unused connections, queues and bindings";
 pub(crate) const NEAR_RLIMIT: &str = "memory is low, because the process is near its resource \
     limit: raise `ulimit -d` and `ulimit -v`, or lower limits.memory_max_bytes";
-pub(crate) const TOPOLOGY_FULL: &str = "there is no memory for new queues, exchanges, bindings or \
-    MQTT sessions, so they are rejected: remove unused ones, or give the broker more memory";
 
 /// A part counts as the cause of an alarm if it holds at least one such share of the memory.
 const CAUSE_SHARES: u64 = 5;

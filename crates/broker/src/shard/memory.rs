@@ -2,8 +2,9 @@
 
 use super::Shard;
 use super::state::State;
+use crate::error::TOPOLOGY_FULL;
 use crate::limits::ROUTE_CACHE_BYTES_MAX;
-use crate::memory::parts::{NEAR_RLIMIT, Part, Parts, TOPOLOGY_FULL};
+use crate::memory::parts::{NEAR_RLIMIT, Part, Parts};
 use crate::memory::resident_bytes;
 use crate::memory::routes::RouteBudget;
 use crate::stats::Stats;

@@ -10,6 +10,7 @@ use crate::consume::revocation::is_durable_group;
 use crate::engine::Engine;
 use crate::exchange::{
     ALL_TOPICS, BindTo, ExchangeKind, ExchangeOptions, ExchangeSpec, Key, Target, bindable,
+    provided,
 };
 use crate::id::SessionId;
 use crate::limits::{BINDINGS_MAX, EXCHANGES_MAX};
@@ -43,7 +44,8 @@ impl Engine {
         if self.durable.exchanges.len() + self.volatile.pending.exchanges.len() >= EXCHANGES_MAX {
             return Err(Refusal::TooManyExchanges);
         }
-        if self.owns_name(namespace, name) {
+        // An AMQP connection cannot open without the built-in exchanges.
+        if self.owns_name(namespace, name) && provided(name).is_none() {
             self.room_for_exchange(namespace)?;
         }
         let pending = &mut self.volatile.pending;

@@ -2,6 +2,7 @@
 
 use crate::engine::Engine;
 use crate::id::SessionId;
+use crate::limits::TOPOLOGY_MEMORY;
 use crate::name::{ExchangeId, NamespaceId};
 use crate::queue::Queue;
 use crate::refusal::Refusal;
@@ -74,9 +75,7 @@ impl Engine {
     pub fn used_up(&self, session: SessionId) -> Option<String> {
         let namespace = self.volatile.sessions.get(session.0)?.namespace;
         if self.check_memory(0).is_err() {
-            let what = "memory for queues, exchanges and bindings, which is one part of \
-                limits.memory_max_bytes for all namespaces";
-            return Some(what.to_owned());
+            return Some(TOPOLOGY_MEMORY.to_owned());
         }
         let all = [
             ("queues", self.room_for_queue(namespace)),

@@ -37,6 +37,16 @@ impl Problem {
         Self { text: reporter.denial().unwrap_or(problem.text), ..problem }
     }
 
+    /// Improves the text if a session or a subscription cannot have its queue or its binding.
+    pub(super) fn naming_limits(self) -> Self {
+        if self.refusal != Refusal::NamespaceQuota {
+            return self;
+        }
+        let text = "the namespace has reached its quota of queues or bindings, or the broker has \
+            no memory for more; remove unused sessions and subscriptions, or run `courant explain`";
+        Self { text: text.to_owned(), ..self }
+    }
+
     /// Shortens a text for a Reason String.
     pub(super) fn excerpt(text: &str) -> &str {
         &text[..text.floor_char_boundary(1000)]

@@ -93,13 +93,8 @@ impl Handler {
                  consume from; raise it, or give the queues a common prefix"
                     .to_owned()
             }
-            Refusal::NamespaceQuota => {
-                "the namespace has reached its quota of queues or bindings, or the broker has no \
-                 memory for more; remove unused subscriptions, or raise the limit"
-                    .to_owned()
-            }
             Refusal::BadBinding => "a topic filter can have at most 256 levels".to_owned(),
-            _ => return problem,
+            _ => return problem.naming_limits(),
         };
         Problem { text, ..problem }
     }

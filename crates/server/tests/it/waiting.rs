@@ -1,6 +1,7 @@
 //! Memory budgets through the real binary: paged backlogs, route caches, ordering keys, and memory
 //! alarms that name their cause and end.
 
+use courant_e2e::amqp::Amqp;
 use courant_e2e::broker::{Broker, until};
 use courant_e2e::client::{Client, Incoming, field};
 use courant_e2e::http::Http;
@@ -214,7 +215,7 @@ fn a_policy_with_a_long_chain_of_subroutines_is_applied_and_restored() {
 #[test]
 #[cfg(target_os = "linux")]
 fn new_queues_are_rejected_while_the_broker_can_still_restart() {
-    let mut broker = Broker::launched(|it| it.capped(256 * MIB, 1024));
+    let mut broker = Broker::launched(|it| it.amqp().capped(256 * MIB, 1024));
     let declare = |client: &mut Client, name: &str| client.line(&format!("DECLARE queue:{name}"));
     let errors = std::thread::scope(|scope| {
         let (address, declare) = (broker.address(), &declare);
@@ -228,12 +229,13 @@ fn new_queues_are_rejected_while_the_broker_can_still_restart() {
     });
     assert!(errors.iter().all(Option::is_some));
     let errors = format!("{errors:?}");
-    assert!(errors.contains("memory for queues, exchanges and bindings"), "{errors}");
+    assert!(errors.contains("no memory for new queues"), "{errors}");
     let (mut client, mut names) = (broker.client(), (0..).map(|number| format!("r{number}")));
     until("explain names the limit", || {
         names.find(|name| declare(&mut client, name).is_err());
         broker.run("explain").stdout.contains("no memory for new queues")
     });
+    Amqp::open(broker.server().amqp_address().unwrap()).expect("the first AMQP client can connect");
     broker.kill();
     declare(&mut broker.client(), "q0.0").unwrap();
     broker.done("delete queue:q0.0");

@@ -61,8 +61,7 @@ impl<'a> Quota<'a> {
         match (refused.refusal, self) {
             (Refusal::NamespaceQuota, Self::Named) => refused,
             (Refusal::NamespaceQuota, Self::OwnerOf(name)) => {
-                let used_up = session.routed().used_up(name).await;
-                Refused::about(refused.refusal, used_up.as_deref().unwrap_or("names"))
+                Refused::of_quota(session.routed().used_up(name).await.as_deref())
             }
             _ => session.local().with_details(refused),
         }
