@@ -3,6 +3,7 @@
 use crate::error::ConfigError;
 use crate::secret::Secret;
 use courant::cluster::SHARDS_MAX;
+use courant::memory::default_or_part;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
@@ -14,6 +15,9 @@ pub(crate) const NODES_MAX: usize = 9;
 const MEMORY_BYTES_MIN: u64 = 1 << 20;
 /// A smaller limit on uncommitted bytes would slow down a single busy shard.
 const IN_FLIGHT_BYTES_MIN: u64 = 4 << 20;
+/// Uncommitted batches take at most this part of a node's memory. Replication copies each of them
+/// several times, and large copies fragment the heap.
+const IN_FLIGHT_SHARES: u64 = 128;
 /// The smallest part of the segment size that a shard gets.
 pub(crate) const SEGMENT_BYTES_MIN: u64 = 8 << 20;
 
@@ -110,7 +114,9 @@ impl ClusterOptions {
         let size =
             |bytes: usize, least| usize::try_from(part(bytes as u64, least)).unwrap_or(bytes);
         node.cache_bytes_max = size(node.cache_bytes_max, MEMORY_BYTES_MIN);
-        node.in_flight_bytes_max = size(node.in_flight_bytes_max, IN_FLIGHT_BYTES_MIN);
+        let in_flight = default_or_part(node.in_flight_bytes_max as u64, IN_FLIGHT_SHARES);
+        let in_flight = usize::try_from(in_flight).unwrap_or(node.in_flight_bytes_max);
+        node.in_flight_bytes_max = size(in_flight, IN_FLIGHT_BYTES_MIN);
         node.outboxes_bytes_max = size(node.outboxes_bytes_max, MEMORY_BYTES_MIN);
         node.transient_bytes_max = size(node.transient_bytes_max, MEMORY_BYTES_MIN);
         node.chunk_bytes_max = part(node.chunk_bytes_max, MEMORY_BYTES_MIN);
@@ -186,7 +192,11 @@ mod tests {
 
     #[test]
     fn shards_divide_the_memory_and_must_match() {
-        let (one, node) = (options("a", "a").unwrap(), courant::Options::default());
+        let node = courant::Options { in_flight_bytes_max: 1 << 20, ..Default::default() };
+        let one = options("a", "a").unwrap();
+        let large = courant::Options { in_flight_bytes_max: usize::MAX, ..node.clone() };
+        let in_flight_bytes = one.share(large).in_flight_bytes_max as u64;
+        assert!(in_flight_bytes <= courant::memory::available_bytes() / IN_FLIGHT_SHARES);
         assert_eq!(format!("{:?}", one.share(node.clone())), format!("{node:?}"));
         assert!(one.difference(0, 0).is_none() && one.difference(1, 5).is_none());
         let four = one.clone().with_shards(4, 3).unwrap();

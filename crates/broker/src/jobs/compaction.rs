@@ -77,6 +77,7 @@ pub(crate) struct Upkeep {
     shard: Arc<Shard>,
     shutdown: Arc<Shutdown>,
     segment_bytes: u64,
+    in_flight_bytes_max: usize,
     /// The number of loaded pages at the last snapshot.
     loads: u64,
     /// The next free seq of the state lane.
@@ -114,6 +115,7 @@ impl Upkeep {
             shard,
             shutdown,
             segment_bytes: options.segment_bytes,
+            in_flight_bytes_max: options.in_flight_bytes_max,
             loads: 0,
             next_page: replayed.next_page,
             appended: 0_u64.wrapping_sub(replayed.bytes),
@@ -262,7 +264,12 @@ impl Upkeep {
         };
         let term = shard.term.load(Ordering::Relaxed);
         let stamp_ms = shard.clock.now_ms();
-        let mut writing = Writing::new((shard.number, term, stamp_ms), made, &mut self.next_page);
+        let mut writing = Writing::new(
+            (shard.number, term, stamp_ms),
+            made,
+            &mut self.next_page,
+            self.in_flight_bytes_max,
+        );
         self.snapshot_bytes = writing.left_bytes();
         let is_done = self.write(&mut writing).and_then(|()| self.raise(&writing)).is_ok();
         shard.lock().engine.snapshot_done(is_done);

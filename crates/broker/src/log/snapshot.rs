@@ -25,7 +25,7 @@ use courant_engine::{EXTENDED_SNAPSHOT_FORMAT, Engine, Page, Snapshot};
 use courant_storage::{FrameMeta, LaneId, OpenBatch, ReadError, Seq, Store};
 use std::collections::VecDeque;
 
-/// The size of one part of a root, and of one append.
+/// The size of one part of a root, and the usual size of one append.
 const PIECE_BYTES: usize = 1 << 20;
 /// The size of the fields that precede the root data in each part.
 const PART_FIXED: usize = 4 + 8;
@@ -62,17 +62,20 @@ pub(crate) struct Writing {
     done: usize,
     /// Bytes of what is still to be appended.
     left_bytes: usize,
+    /// The size at which an append takes no more pages.
+    piece_bytes: usize,
     /// Seq of the first part of the root, known once all pages have their numbers.
     pub(crate) root_seq: u64,
 }
 
 impl Writing {
     /// `next_seq` is the next free seq of the state lane, after the pages. It is advanced past the
-    /// root.
+    /// root. An append of pages takes about half of `in_flight_bytes_max` at most.
     pub(crate) fn new(
         (shard, term, stamp_ms): (u16, u64, u64),
         (mut snapshot, covers): (Snapshot, u64),
         next_seq: &mut u64,
+        in_flight_bytes_max: usize,
     ) -> Self {
         let root_seq = *next_seq;
         let pages_bytes: usize = snapshot.pages.iter().map(Page::size).sum();
@@ -89,6 +92,7 @@ impl Writing {
             all_pages,
             done: 0,
             left_bytes,
+            piece_bytes: (in_flight_bytes_max / 2).clamp(1, PIECE_BYTES),
             root_seq,
         };
         *next_seq += (COPIES * writing.parts()) as u64;
@@ -125,7 +129,7 @@ impl Writing {
         let mut bytes = 0;
         let fits = |page: &&Page| {
             bytes += page.size();
-            bytes - page.size() < PIECE_BYTES
+            bytes - page.size() < self.piece_bytes
         };
         self.pages.iter().take_while(fits).count()
     }
