@@ -5,8 +5,9 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-/// Crates that are never shipped: they measure, test or build, so some rules leave them alone.
-pub(crate) const TOOLS: &[&str] = &["bench", "e2e", "faultfs", "sim", "test-features", "xtask"];
+/// Crates that are never published: they measure, test or build, so some rules leave them alone.
+pub(crate) const TOOLS: &[&str] =
+    &["bench", "e2e", "faultfs", "no-histograms", "sim", "test-features", "xtask"];
 
 /// A file that is, or could be, committed.
 #[derive(Debug)]

@@ -24,6 +24,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("faultfs", &[]),
     ("sim", &["protocols", "broker", "storage", "wire"]),
     ("test-features", &["server", "protocols", "load"]),
+    ("no-histograms", &[]),
     ("xtask", &[]),
 ];
 
