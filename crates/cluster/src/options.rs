@@ -15,8 +15,8 @@ pub(crate) const NODES_MAX: usize = 9;
 const MEMORY_BYTES_MIN: u64 = 1 << 20;
 /// A smaller limit on uncommitted bytes would slow down a single busy shard.
 const IN_FLIGHT_BYTES_MIN: u64 = 4 << 20;
-/// Uncommitted batches take at most this part of a node's memory. Replication copies each of them
-/// several times, and large copies fragment the heap.
+/// A shard's uncommitted batches take at most this part of the memory limit. Replication copies
+/// each several times, and large copies fragment the heap.
 const IN_FLIGHT_SHARES: u64 = 128;
 /// The smallest part of the segment size that a shard gets.
 pub(crate) const SEGMENT_BYTES_MIN: u64 = 8 << 20;

@@ -2,6 +2,8 @@
 //!
 //! openraft creates histograms even without its `runtime-stats` feature, which is the only way to
 //! read them. The first real one builds 26 MiB of tables, a quarter of the memory of a busy node.
+//! The replacement applies only to builds of this workspace.
+//!
 //! Remove this crate once openraft or `base2histogram` no longer does that.
 
 use std::marker::PhantomData;

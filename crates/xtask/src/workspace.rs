@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-/// Crates that are never published: they measure, test or build, so some rules leave them alone.
+/// Crates that are never published, so some rules leave them alone.
 pub(crate) const TOOLS: &[&str] =
     &["bench", "e2e", "faultfs", "no-histograms", "sim", "test-features", "xtask"];
 

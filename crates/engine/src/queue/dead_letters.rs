@@ -6,8 +6,8 @@
 //!
 //! A message without an ordering key that expires during a pass waits for the next one, unless it
 //! expired no later than others in the pass. Scattered deadlines park a few letters in every chunk,
-//! so the search would otherwise keep returning to the first chunks. No other letter waits for the
-//! next pass once the search has passed it: the two passes are merged instead.
+//! so the search would otherwise keep returning to the first chunks. A letter with a key, or one
+//! that did not expire, merges the two passes if the search is already past it.
 
 use super::chunk::states::{State, StateSet};
 use super::chunks::{Entry, Next, Position};

@@ -314,7 +314,7 @@ fn no_session(refusal: Refusal) -> Problem {
             Refusal::NoLeader,
             "the cluster's leader has no mqtt listener. Enable the same listeners on all nodes",
         ),
-        _ => return Problem::from(refusal).naming_limits(),
+        _ => return Problem::from(refusal).with_quota_advice(),
     };
     Problem { text: text.to_owned(), ..refusal.into() }
 }
@@ -329,7 +329,7 @@ async fn welcome(
         handler.leave_group(&filter).await?;
     }
     if handler.state.is_persistent() {
-        handler.resume(&mut out).await.map_err(|it| Problem::from(it).naming_limits())?;
+        handler.resume(&mut out).await.map_err(|it| Problem::from(it).with_quota_advice())?;
     }
     if let Some(will) = &connect.will {
         handler.will = Some(Will::new((&handler.client_id, &handler.principal.name), will));

@@ -38,12 +38,12 @@ impl Problem {
     }
 
     /// Improves the text if a session or a subscription cannot have its queue or its binding.
-    pub(super) fn naming_limits(self) -> Self {
+    pub(super) fn with_quota_advice(self) -> Self {
         if self.refusal != Refusal::NamespaceQuota {
             return self;
         }
         let text = "the namespace has reached its quota of queues or bindings, or the broker has \
-            no memory for more; remove unused sessions and subscriptions, or run `courant explain`";
+            no memory for more; remove unused sessions and subscriptions, or raise the limit";
         Self { text: text.to_owned(), ..self }
     }
 

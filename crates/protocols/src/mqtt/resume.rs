@@ -94,7 +94,7 @@ impl Handler {
                     .to_owned()
             }
             Refusal::BadBinding => "a topic filter can have at most 256 levels".to_owned(),
-            _ => return problem.naming_limits(),
+            _ => return problem.with_quota_advice(),
         };
         Problem { text, ..problem }
     }

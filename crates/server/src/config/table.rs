@@ -177,8 +177,8 @@ pub(crate) const OPTIONS: &[Row] = options! {
          disk";
     Restart "memory.in_flight_bytes" => Bytes(broker.in_flight_bytes_max, MIB, 256 * MIB),
         "Maximum size of the data that is waiting to be written to disk. Above it, the \
-         broker applies backpressure to publishers. A cluster node uses at most 0.5% of its \
-         memory for this, and at least 1 MiB";
+         broker applies backpressure to publishers. In a cluster, each shard uses at most 0.5% of \
+         the node's memory for this, and at least 1 MiB";
     Restart "memory.send_buffers_bytes" => Bytes(broker.outboxes_bytes_max, MIB, TIB),
         "Total size of the data that is waiting to be sent to clients. Above it, each \
          client is limited to a small share";
