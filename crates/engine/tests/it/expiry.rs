@@ -309,7 +309,9 @@ fn messages_that_are_rejected_during_a_pass_stay_in_order() {
         bench.dispatch(NOW).into_iter().partition(|(seq, _)| seq % 1000 == 0);
     let mut moved = Vec::new();
     for (rejected, steps) in [(&early, 5), (&late, 40)] {
-        rejected.iter().for_each(|(_, handle)| bench.settle(*handle, Verdict::Reject, NOW));
+        for (_, handle) in rejected {
+            bench.settle(*handle, Verdict::Reject, NOW);
+        }
         bench.commit();
         for _ in 0..steps {
             moved.extend(bench.engine.take_dead(&|_| 1024, &mut bench.effects));

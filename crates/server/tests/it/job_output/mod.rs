@@ -171,7 +171,10 @@ fn only_workers_publish_during_a_memory_alarm_that_their_acks_could_end() {
     // Celery's workers greet each other like this before they consume.
     let mut worker = site.amqp(ADMIN);
     worker.publish(("amq.fanout", ""), Basic::default(), b"hello").unwrap();
-    worker.call(1, MethodId(50, 10), |it| it.u16(0).short(b"reply").u8(8).u32(0)).unwrap();
+    worker.say(1, MethodId(50, 10), |it| it.u16(0).short(b"reply").u8(8).u32(0)).unwrap();
+    // `connection.blocked` comes first.
+    worker.expect(MethodId(10, 60)).unwrap();
+    worker.expect(id::QUEUE_DECLARE_OK).unwrap();
     worker.publish(("", "reply"), Basic::default(), b"hello").unwrap();
     await_length(&mut site.text(ADMIN), "reply", 1);
     worker.publish(("", "results"), Basic::default(), b"no job").unwrap();
