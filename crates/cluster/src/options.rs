@@ -2,7 +2,7 @@
 
 use crate::error::ConfigError;
 use crate::secret::Secret;
-use courant::cluster::SHARDS_MAX;
+use courant::cluster::{SHARDS_MAX, Timers};
 use courant::memory::default_or_part;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -91,6 +91,10 @@ impl ClusterOptions {
             return Err(ConfigError::Replicas(replicas));
         }
         Ok(Self { shards, replicas, ..self })
+    }
+
+    pub(crate) fn timers(&self) -> Timers {
+        Timers::new(self.election_timeout)
     }
 
     pub(crate) fn is_sharded(&self) -> bool {

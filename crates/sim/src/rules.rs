@@ -34,8 +34,6 @@ pub(crate) const UNRELATED_MS_MAX: u64 = 6_000;
 /// may add one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exception {
-    /// A short break between two nodes closes the connections of the node that does not lead.
-    ShortBreakClosesConnections,
     /// An auto-delete queue or exchange can remain if its last user leaves during a fault.
     AutoDeleteRemains,
     /// A native transaction fails if its queues are on several shards.

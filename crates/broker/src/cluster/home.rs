@@ -15,8 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a new client waits for a leader.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stopping node waits for its last replies, and then for the end of its sessions.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A stopping node closes its connections in steps, so that they do not all log in again at once.
@@ -72,7 +70,8 @@ impl Home {
     /// homes, because a node runs an earlier release.
     pub async fn is_usable(&self) -> Result<bool, Refused> {
         let mut status = self.streams[0].status.subscribe();
-        let found = timeout(LEADER_TIMEOUT, status.wait_for(|it| *it != Status::Waiting)).await;
+        let within = self.partition.shards.timers().election();
+        let found = timeout(within, status.wait_for(|it| *it != Status::Waiting)).await;
         found
             .map(drop)
             .map(|()| self.is_supported())

@@ -33,6 +33,7 @@ pub use {
     crate::delivery::link::stream::TransientQueues,
     crate::delivery::outbox::carrier::Carrier,
     crate::delivery::partition::{Boxed, Partition, Shards, SharedLayout, Tunnel},
+    crate::delivery::timers::Timers,
     courant_engine::partition::{Layout, SHARDS_MAX, ShardSet, first_seq, shard_of, shard_of_seq},
     frontend::{Cluster, Frontend, Origin, Route},
     home::Home,

@@ -8,8 +8,10 @@ use super::frontend::Frontend;
 use super::link::Homes;
 use crate::broker::Broker;
 use crate::delivery::partition::Boxed;
+use crate::delivery::timers::Timers;
 use bytes::Bytes;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 
 /// Raft, as one leadership term sees it.
@@ -23,8 +25,12 @@ pub trait Consensus: Send + Sync {
     /// Returns true if a proposal has failed, which stops the broker.
     fn has_failed_proposal(&self) -> bool;
 
-    /// Returns true if the process with this ID responds, and is not stopping.
-    fn is_running(&self, process: u64) -> bool;
+    /// Returns how long no node has heard from the process with this ID, or `None` if that process
+    /// is known to have stopped. It is called often while a home is awaited.
+    fn silence(&self, process: u64) -> Option<Duration>;
+
+    /// Returns the waits of this cluster.
+    fn timers(&self) -> Timers;
 
     /// Returns true while this node's disk hangs.
     fn is_stalled(&self) -> bool;
@@ -85,29 +91,28 @@ impl Term<'_> {
     /// Runs the term. Its broker is closed afterward, so reopen the replica to follow again.
     pub async fn run(self) -> TermEnd {
         let Self { shard, ref broker, frontend, consensus, homes, serving } = self;
-        let mut successor = None;
-        if consensus.while_leading(self.resume_homes()).await.is_some() {
-            frontend.start(shard, broker.clone()).await;
-            serving.send_replace(Some(broker.clone()));
-            let end = async {
-                tokio::select! {
-                    () = broker.failed() => None,
-                    successor = consensus.wants_end(broker, frontend) => successor,
-                }
-            };
-            successor = consensus.while_leading(end).await.flatten();
-        }
+        let successor = consensus.while_leading(async {
+            let own = Homes::new(broker.clone(), consensus.timers());
+            frontend.prepare(shard, broker);
+            homes.send_replace(Some(Arc::clone(&own)));
+            let silence = |process| consensus.silence(process);
+            tokio::select! {
+                biased;
+                () = broker.failed() => None,
+                () = own.end_lost(&silence) => None,
+                successor = async {
+                    own.resume(&silence).await;
+                    frontend.start(shard, broker.clone()).await;
+                    serving.send_replace(Some(broker.clone()));
+                    consensus.wants_end(broker, frontend).await
+                } => successor,
+            }
+        });
+        let successor = successor.await.flatten();
         homes.send_replace(None);
         serving.send_replace(None);
         frontend.stop(shard);
         self.end(successor).await
-    }
-
-    async fn resume_homes(&self) {
-        let homes = Homes::new(self.broker.clone());
-        self.frontend.prepare(self.shard, &self.broker);
-        self.homes.send_replace(Some(Arc::clone(&homes)));
-        homes.resume(&|process| self.consensus.is_running(process)).await;
     }
 
     async fn end(&self, successor: Option<u64>) -> TermEnd {

@@ -11,3 +11,4 @@ pub(crate) mod outlet;
 pub(crate) mod partition;
 pub(crate) mod pending;
 pub(crate) mod route_versions;
+pub(crate) mod timers;

@@ -1,6 +1,7 @@
 //! The place of a broker among the shards of a cluster, and its way to the other shards.
 
 use crate::clock::ClusterClock;
+use crate::delivery::timers::Timers;
 use crate::error::Refused;
 use bytes::Bytes;
 use courant_engine::Refusal;
@@ -50,6 +51,11 @@ pub trait Shards: Send + Sync {
     /// Returns what this node knows about the cluster's clocks.
     fn clock(&self) -> Option<Arc<ClusterClock>> {
         None
+    }
+
+    /// Returns the waits of this cluster.
+    fn timers(&self) -> Timers {
+        Timers::default()
     }
 
     /// Returns the ID of this node.

@@ -68,6 +68,7 @@ impl LinkEnd {
     /// Waits until the leader's adapter has started. Fails if the leader has no MQTT listener.
     async fn leader_state(&self) -> Result<(Arc<Persistent>, Arc<dyn Adapter>), Refusal> {
         let persistent = Arc::clone(&self.client.as_ref().ok_or(Refusal::NotSupported)?.persistent);
+        self.session.local().shard.resumed().await;
         let mut adapter = persistent.common.adapter.subscribe();
         let _ = tokio::time::timeout(ADAPTER_TIMEOUT, adapter.wait_for(Option::is_some)).await;
         let adapter = adapter.borrow().as_ref().map(Weak::upgrade);

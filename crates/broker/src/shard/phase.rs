@@ -20,6 +20,14 @@ impl Shard {
         *self.phase.borrow()
     }
 
+    /// Waits until all homes have resumed or ended, and returns the phase after that.
+    pub(crate) async fn resumed(&self) -> Phase {
+        if self.phase() == Phase::Resuming {
+            drop(self.phase.subscribe().wait_for(|it| *it > Phase::Resuming).await);
+        }
+        self.phase()
+    }
+
     /// Enters a phase, unless the shard is already in a later one.
     #[cold]
     pub(crate) fn enter(&self, phase: Phase) {

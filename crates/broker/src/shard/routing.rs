@@ -6,10 +6,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use tokio::sync::watch::Sender;
-use tokio::time::{Duration, Instant};
-
-/// The longest wait for a current copy, and for the report of a change.
-pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
+use tokio::time::Instant;
 
 /// The right to route with a copy of the table.
 #[derive(Debug, Clone, Copy)]

@@ -1,8 +1,10 @@
 //! The client side of the RPCs. Connections are opened on demand and shared.
 
 use super::messages::Method;
+use super::names::Names;
 use super::tls::{Tls, is_wrong_key};
 use super::wire::{self, Lane, Target};
+use courant::cluster::Timers;
 use courant::tasks;
 use futures_util::future::{BoxFuture, Shared};
 use futures_util::stream::{self, BoxStream};
@@ -23,6 +25,9 @@ use tokio::runtime::Handle;
 use tonic::body::Body;
 use tonic::{Status, Streaming};
 use tonic_prost::ProstCodec;
+
+/// The error of a connection to a machine that runs no node.
+pub(crate) const REFUSED: &str = "connection refused";
 
 /// The runtimes that serve the connections between nodes.
 #[derive(Debug, Clone)]
@@ -45,13 +50,21 @@ type Attempt = Shared<BoxFuture<'static, Result<SendRequest<Body>, Status>>>;
 /// The connections to all other nodes.
 pub(crate) struct Channels {
     tls: Tls,
+    timers: Timers,
     runtimes: Runtimes,
+    names: Arc<Names>,
     attempts: Mutex<HashMap<(String, Lane), Attempt>>,
 }
 
 impl Channels {
-    pub(crate) fn new(tls: Tls, runtimes: Runtimes) -> Arc<Self> {
-        Arc::new(Self { tls, runtimes, attempts: Mutex::default() })
+    pub(crate) fn new(tls: Tls, timers: Timers, runtimes: Runtimes) -> Arc<Self> {
+        Arc::new(Self { tls, timers, runtimes, names: Arc::default(), attempts: Mutex::default() })
+    }
+
+    /// Returns true if the control connection to an address is open.
+    pub(crate) fn is_connected(&self, address: &str) -> bool {
+        let attempt = self.attempts.lock().get(&(address.to_owned(), Lane::Control)).cloned();
+        attempt.and_then(Shared::now_or_never).is_some_and(|it| it.is_ok_and(|it| !it.is_closed()))
     }
 
     /// Returns a client for the member at an address.
@@ -67,9 +80,12 @@ impl Channels {
         if let Some(attempt) = attempts.get(&key).filter(is_usable) {
             return attempt.clone();
         }
-        let connect = connect(self.tls.clone(), address.to_owned(), lane);
-        let task = tasks::spawn_on(self.runtimes.of(lane), async {
-            let connected = tokio::time::timeout(wire::HANDSHAKE_TIMEOUT, connect).await;
+        let (tls, timers, names) = (self.tls.clone(), self.timers, Arc::clone(&self.names));
+        let address = address.to_owned();
+        let task = tasks::spawn_on(self.runtimes.of(lane), async move {
+            let connect =
+                async { handshake(names.connect(&address).await?, tls, timers, lane).await };
+            let connected = tokio::time::timeout(timers.response(), connect).await;
             connected.unwrap_or_else(|_| Err(io::Error::other("the connection timed out")))
         });
         let attempt =
@@ -87,13 +103,19 @@ fn describe(error: &io::Error) -> Status {
         Status::failed_precondition(problem)
     } else if error.kind() == io::ErrorKind::InvalidData {
         Status::failed_precondition(error.to_string())
+    } else if error.kind() == io::ErrorKind::ConnectionRefused {
+        Status::unavailable(REFUSED)
     } else {
         Status::unavailable(error.to_string())
     }
 }
 
-async fn connect(tls: Tls, address: String, lane: Lane) -> io::Result<SendRequest<Body>> {
-    let mut stream = TcpStream::connect(&address).await?;
+async fn handshake(
+    mut stream: TcpStream,
+    tls: Tls,
+    timers: Timers,
+    lane: Lane,
+) -> io::Result<SendRequest<Body>> {
     stream.set_nodelay(true)?;
     wire::write_preface(&mut stream, lane).await?;
     wire::read_preface(&mut stream).await?;
@@ -101,8 +123,8 @@ async fn connect(tls: Tls, address: String, lane: Lane) -> io::Result<SendReques
     let stream = tls.connector.connect(name, stream).await?;
     let (sender, connection) = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
-        .keep_alive_interval(wire::PING_INTERVAL)
-        .keep_alive_timeout(wire::PING_TIMEOUT)
+        .keep_alive_interval(timers.ping_interval())
+        .keep_alive_timeout(timers.response())
         .keep_alive_while_idle(true)
         .initial_connection_window_size(wire::CONNECTION_WINDOW)
         .initial_stream_window_size(lane.stream_window())

@@ -169,6 +169,15 @@ pub(crate) struct Hello {
     /// Whether it may be creating the Raft group of a new shard.
     #[prost(bool, tag = "34")]
     pub(crate) is_founding: bool,
+    /// The addresses of the other nodes to which it has a working connection.
+    #[prost(string, repeated, tag = "35")]
+    pub(crate) reached: Vec<String>,
+    /// The addresses of the nodes that it cannot reach, although another node can.
+    #[prost(string, repeated, tag = "36")]
+    pub(crate) cut_off: Vec<String>,
+    /// Whether it is shutting down, and has closed the connections of its clients.
+    #[prost(bool, tag = "37")]
+    pub(crate) is_drained: bool,
 }
 
 impl Hello {

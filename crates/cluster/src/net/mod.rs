@@ -6,6 +6,7 @@
 
 pub(crate) mod channel;
 pub(crate) mod messages;
+mod names;
 pub(crate) mod replication;
 pub(crate) mod server;
 pub(crate) mod tls;

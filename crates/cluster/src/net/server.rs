@@ -4,6 +4,7 @@ use super::channel::{Runtimes, only};
 use super::messages::Method;
 use super::tls::Tls;
 use super::wire::{self, Lane, Target};
+use courant::cluster::Timers;
 use courant::tasks;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
@@ -116,6 +117,7 @@ pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 pub(crate) async fn run(
     listener: TcpListener,
     tls: Tls,
+    timers: Timers,
     runtimes: Runtimes,
     service: Arc<dyn Service>,
 ) {
@@ -129,9 +131,9 @@ pub(crate) async fn run(
         tasks::spawn(async move {
             stream.set_nodelay(true)?;
             wire::write_preface(&mut stream, Lane::Control).await?;
-            let lane = timeout(wire::HANDSHAKE_TIMEOUT, wire::read_preface(&mut stream)).await??;
+            let lane = timeout(timers.response(), wire::read_preface(&mut stream)).await??;
             let stream = stream.into_std()?;
-            tasks::spawn_on(runtimes.of(lane), serve(stream, lane, tls, service, permit));
+            tasks::spawn_on(runtimes.of(lane), serve(stream, lane, (tls, timers), service, permit));
             io::Result::Ok(())
         });
     }
@@ -141,12 +143,12 @@ pub(crate) async fn run(
 async fn serve(
     stream: std::net::TcpStream,
     lane: Lane,
-    tls: Tls,
+    (tls, timers): (Tls, Timers),
     service: Arc<dyn Service>,
     permit: OwnedSemaphorePermit,
 ) -> io::Result<()> {
     let accept = tls.acceptor.accept(TcpStream::from_std(stream)?);
-    let stream = timeout(wire::HANDSHAKE_TIMEOUT, accept).await??;
+    let stream = timeout(timers.response(), accept).await??;
     drop(permit);
     let respond = move |request: hyper::Request<Incoming>| {
         let method = Method::ALL.iter().find(|method| method.path() == request.uri().path());
@@ -161,8 +163,8 @@ async fn serve(
     http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .auto_date_header(false)
-        .keep_alive_interval(wire::PING_INTERVAL)
-        .keep_alive_timeout(wire::PING_TIMEOUT)
+        .keep_alive_interval(timers.ping_interval())
+        .keep_alive_timeout(timers.response())
         .initial_connection_window_size(wire::CONNECTION_WINDOW)
         .initial_stream_window_size(lane.stream_window())
         .max_send_buf_size(lane.stream_window() as usize)

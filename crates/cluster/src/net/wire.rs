@@ -6,7 +6,6 @@
 
 use crate::bugs::test_variable;
 use std::io;
-use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -14,9 +13,6 @@ use tokio::net::TcpStream;
 const VERSION: u16 = 1;
 const MAGIC: [u8; 4] = *b"CRNT";
 
-pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-pub(super) const PING_INTERVAL: Duration = Duration::from_secs(1);
-pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// One stalled stream must not block the others, so only streams have a real limit.
 pub(super) const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 pub(super) const FRAME_BYTES: u32 = 256 << 10;

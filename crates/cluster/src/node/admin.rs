@@ -2,7 +2,7 @@
 
 use super::core::Core;
 use super::member::Member;
-use super::members::{self, CHANGE_TIMEOUT, ask_leader};
+use super::members::{self, ask_leader};
 use super::view::View;
 use super::{fitness, forward, growth, status, watch};
 use crate::clock::{self, Instant};
@@ -20,10 +20,13 @@ use tonic::{Code, Status};
 /// The storage format that added shards need.
 const LAYOUT_FORMAT: u32 = 13;
 const POLL: Duration = Duration::from_millis(50);
-/// The longest wait for the result of a request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const IDS_USED_UP: &str =
     "restores have left too few message IDs for several shards, so move to a new cluster";
+
+/// Returns the longest wait for the result of a request.
+fn request_timeout(core: &Core) -> Duration {
+    core.timers().patience() + core.timers().election()
+}
 
 /// Returns the member with this address or ID.
 fn resolve(member: &Member, name: &str) -> Result<u64, Refused> {
@@ -53,8 +56,8 @@ where
         return Err(conflict(&format!("this node {}", fitness::NO_USERS)));
     }
     let start = clock::now();
-    while start.elapsed() < REQUEST_TIMEOUT {
-        let done = timeout(CHANGE_TIMEOUT, step()).await;
+    while start.elapsed() < request_timeout(core) {
+        let done = timeout(core.timers().election(), step()).await;
         watch::greet_members(core, member).await;
         match done {
             Ok(Ok(true)) => return Ok(()),
@@ -112,7 +115,7 @@ pub(super) async fn remove(core: &Core, name: &str) -> Result<(), Refused> {
     // The report of a busy leader may still list the node.
     let is_listed = || View::of(core).seats(0).iter().any(|seat| seat.node == id);
     while is_listed() {
-        if start.elapsed() >= REQUEST_TIMEOUT {
+        if start.elapsed() >= request_timeout(core) {
             return Err(conflict("the change timed out"));
         }
         sleep(POLL).await;
@@ -150,7 +153,7 @@ pub(super) async fn add_shards(core: &Arc<Core>, count: u16) -> Result<(), Refus
             sleep(POLL).await;
         }
     };
-    timeout(REQUEST_TIMEOUT, added).await.map_err(|_| conflict(growth::UNFINISHED))
+    timeout(request_timeout(core), added).await.map_err(|_| conflict(growth::UNFINISHED))
 }
 
 /// Returns the number of replicas at an address that no longer belongs to a member of shard 0.
@@ -163,7 +166,7 @@ fn replicas_left(core: &Core, address: &str) -> usize {
 /// Waits until the replicas of a node that has been removed are on other nodes.
 async fn drained(core: &Core, address: &str, start: Instant) -> Result<(), Refused> {
     while replicas_left(core, address) > 0 {
-        if start.elapsed() >= REQUEST_TIMEOUT {
+        if start.elapsed() >= request_timeout(core) {
             return Err(conflict(&format!(
                 "{address} was removed, but its replicas are still being moved. If it is running, \
                  leave it running until it stops by itself"

@@ -11,10 +11,10 @@
 
 use super::core::Core;
 use super::member::Member;
-use super::members::{self, CHANGE_TIMEOUT, LAG_MAX};
+use super::members::{self, LAG_MAX};
 use super::placement::{Action, Condition, Host, Layout, Replica, Shard, Step};
 use super::view::View;
-use super::{replicas, status, watch};
+use super::{reach, replicas, status, watch};
 use crate::clock;
 use crate::error::ClusterError;
 use crate::net::messages::{Hello, Method, Number, Seat};
@@ -80,7 +80,7 @@ async fn take(core: &Arc<Core>, step: &Step) -> bool {
             Action::Lead(id) => members::ask_leader(core, shard, Method::Lead, id).await,
         }
     };
-    let result = timeout(CHANGE_TIMEOUT, request).await;
+    let result = timeout(core.timers().election(), request).await;
     tracing::debug!(?step, ?result, "took a step toward a balanced placement");
     // The next plan must not rely on reports from before the step.
     let wait = async {
@@ -89,7 +89,7 @@ async fn take(core: &Arc<Core>, step: &Step) -> bool {
             sleep(POLL / 4).await;
         }
     };
-    timeout(CHANGE_TIMEOUT, wait).await.is_ok() || !matches!(step.action, Action::Lead(_))
+    timeout(core.timers().election(), wait).await.is_ok() || !matches!(step.action, Action::Lead(_))
 }
 
 /// Returns true if the reports show the result of a step.
@@ -133,6 +133,7 @@ fn survey(core: &Core, view: &View) -> Layout {
             has_room
                 && !it.is_stopping
                 && it.impairment.is_none()
+                && !reach::is_cut(core, address)
                 && seats.clone().any(|seat| seat.node == it.node)
         };
         let hello = view.node(address);

@@ -8,7 +8,7 @@ use crate::files::{Paths, shards};
 use crate::net::channel::{Channels, Client, Runtimes};
 use crate::net::wire::Target;
 use crate::options::ClusterOptions;
-use courant::cluster::{ClusterClock, Frontend, SHARDS_MAX, SharedLayout};
+use courant::cluster::{ClusterClock, Frontend, SHARDS_MAX, SharedLayout, Timers};
 use courant::tasks;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
@@ -43,6 +43,7 @@ pub(super) struct Core {
     pub(super) users: Mutex<Vec<u8>>,
     /// Identifies this run of the node.
     pub(super) run: u64,
+    pub(super) started: Instant,
     /// The settings that should be equal on all nodes.
     pub(super) settings: Mutex<BTreeMap<String, String>>,
     pub(super) condition: Condition,
@@ -79,6 +80,7 @@ pub(super) struct Condition {
     /// Whether the node has no users.
     pub(super) is_open: AtomicBool,
     pub(super) is_draining: AtomicBool,
+    pub(super) is_drained: AtomicBool,
     pub(super) has_diverged: AtomicBool,
     /// When a sync was last seen to be overdue.
     pub(super) stalled: Mutex<Option<Instant>>,
@@ -108,13 +110,14 @@ impl Core {
             shard_count: watch::Sender::new(options.shards),
             layout: SharedLayout::default(),
             adopting: tokio::sync::Mutex::default(),
+            peers: Peers::new(options.timers()),
             options,
             data: data.to_owned(),
             runtimes,
             channels,
-            peers: Peers::default(),
             users: Mutex::default(),
             run: RandomState::new().hash_one(0),
+            started: crate::clock::now(),
             settings: Mutex::default(),
             condition: Condition::default(),
             frontend: OnceLock::new(),
@@ -145,6 +148,10 @@ impl Core {
     /// Returns the configuration with the number of shards that the cluster has by now.
     pub(super) fn current_options(&self) -> ClusterOptions {
         ClusterOptions { shards: self.shards().end, ..self.options.clone() }
+    }
+
+    pub(super) fn timers(&self) -> Timers {
+        self.options.timers()
     }
 
     /// Returns the options of one shard's broker.

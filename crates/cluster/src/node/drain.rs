@@ -60,3 +60,19 @@ async fn step(core: &Core, shard: u16, pauses_all: bool) -> Option<u64> {
     let count: Number = leader.call(Method::Drain, Number { value: core.run }).await.ok()?;
     Some(count.value)
 }
+
+/// Returns once no other node is draining its consumers, whose acks need a majority.
+pub(super) async fn await_peers(core: &Core) {
+    let is_draining = |it: &Arc<Hello>| {
+        it.impairment.as_deref() == Some(fitness::SHUTTING_DOWN)
+            && !it.is_drained
+            && !it.is_stopping
+    };
+    loop {
+        super::watch::greet_all(core).await;
+        if !core.peers.online().iter().any(is_draining) {
+            return;
+        }
+        sleep(POLL).await;
+    }
+}

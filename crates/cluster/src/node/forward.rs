@@ -3,10 +3,11 @@
 use super::core::Core;
 use super::member::Member;
 use super::{members, status, watch as greetings};
+use crate::clock;
 use crate::net::messages::{Forwarded, Method};
 use crate::net::server::Responses;
 use bytes::Bytes;
-use courant::cluster::{Boxed, Carrier, Layout, Origin, Partition, Route, Shards, Tunnel};
+use courant::cluster::{Boxed, Carrier, Layout, Origin, Partition, Route, Shards, Timers, Tunnel};
 use courant::tasks;
 use courant::{Broker, Refusal, Refused};
 use futures_util::StreamExt as _;
@@ -19,8 +20,6 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status, Streaming};
 
-/// How long a new client waits for a leader.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(25);
 /// How long the last responses of a former leader are still passed on.
 const GRACE: Duration = Duration::from_millis(500);
@@ -65,7 +64,7 @@ pub(super) fn partition(core: &Arc<Core>, shard: Option<u16>) -> Partition {
 
 /// Returns the layout. A node that has just started waits for it as for a leader.
 pub(super) async fn layout(core: &Core) -> Result<Arc<Layout>, Refused> {
-    let known = timeout(LEADER_TIMEOUT, core.layout.wait_for(0)).await;
+    let known = timeout(core.timers().election(), core.layout.wait_for(0)).await;
     known.map(|()| core.layout.get()).map_err(|_| status::no_leader(core, 0))
 }
 
@@ -75,6 +74,10 @@ struct Links(Weak<Core>);
 impl Shards for Links {
     fn clock(&self) -> Option<Arc<courant::cluster::ClusterClock>> {
         self.0.upgrade().map(|core| Arc::clone(&core.clock))
+    }
+
+    fn timers(&self) -> Timers {
+        self.0.upgrade().map(|core| core.timers()).unwrap_or_default()
     }
 
     fn node(&self) -> u64 {
@@ -113,7 +116,7 @@ async fn find(core: &Arc<Core>, wanted: Option<u16>, seeker: Seeker<'_>) -> Resu
     if wanted.is_some_and(|shard| !core.shards().contains(&shard)) {
         return Err(Refused::about(Refusal::NoLeader, ""));
     }
-    let mut failure = None;
+    let (mut failure, start) = (None, clock::now());
     let search = async {
         loop {
             let shard = wanted.unwrap_or_else(|| any_shard(core));
@@ -122,6 +125,7 @@ async fn find(core: &Arc<Core>, wanted: Option<u16>, seeker: Seeker<'_>) -> Resu
                 return Some(found);
             }
             let leader = *leaders.borrow_and_update();
+            let is_leading = member.as_ref().is_some_and(|it| it.role.homes.borrow().is_some());
             let own = member.map(|member| member.id);
             if let Some(leader) = leader.filter(|id| Some(*id) != own) {
                 tokio::select! {
@@ -143,6 +147,9 @@ async fn find(core: &Arc<Core>, wanted: Option<u16>, seeker: Seeker<'_>) -> Resu
                     _ = leaders.changed() => continue,
                 }
             }
+            if start.elapsed() >= core.timers().election() && !is_leading {
+                return None;
+            }
             if own.is_none() && core.is_sharded() {
                 // Without a replica, this node learns of a new leader only from the greetings.
                 greetings::greet_due(core, 4 * RETRY);
@@ -150,7 +157,8 @@ async fn find(core: &Arc<Core>, wanted: Option<u16>, seeker: Seeker<'_>) -> Resu
             let _ = timeout(RETRY, leaders.changed()).await;
         }
     };
-    let found = timeout(LEADER_TIMEOUT, search).await.ok().flatten();
+    // A leader that has been elected may still be waiting for the home of a silent node.
+    let found = timeout(core.timers().patience(), search).await.ok().flatten();
     found.ok_or_else(|| failure.unwrap_or_else(|| status::no_leader(core, wanted.unwrap_or(0))))
 }
 

@@ -28,8 +28,6 @@ use tokio::time::{sleep, timeout};
 pub(super) const UNFINISHED: &str =
     "shards are still being added, which needs all nodes; start or replace any that is offline";
 const POLL: Duration = Duration::from_millis(100);
-/// The time after which a node that cannot reach shard 0 has closed its connections.
-const ISOLATION_MAX: Duration = Duration::from_secs(11);
 
 /// Keeps the node's layout equal to that of shard 0.
 pub(super) async fn follow(core: Arc<Core>) -> Result<(), ClusterError> {
@@ -86,7 +84,7 @@ pub(super) async fn fresh_reports(core: &Core) -> Result<Vec<Hello>, String> {
     let membership = core.member(0).ok_or("this node is not a member")?.membership();
     let greetings = membership.nodes().map(|(_, node)| async {
         let client = core.channels.to(&node.addr, Target::default());
-        let hello = timeout(members::CHANGE_TIMEOUT, client.call(Method::Hello, ())).await;
+        let hello = timeout(core.timers().election(), client.call(Method::Hello, ())).await;
         hello.ok().and_then(Result::ok).ok_or_else(|| format!("{} did not respond", node.addr))
     });
     try_join_all(greetings).await
@@ -138,7 +136,8 @@ async fn switch(core: &Arc<Core>, layout: &Layout) -> Result<(), Refusal> {
 /// Takes step 4. Before that, a node could look for a new name on its previous shard.
 pub(super) async fn open(core: &Arc<Core>, layout: &Arc<Layout>) -> Result<(), Refusal> {
     let start = clock::now();
-    while start.elapsed() < ISOLATION_MAX {
+    // After this time, a node that cannot reach shard 0 has closed its connections.
+    while start.elapsed() < core.timers().patience() + core.timers().offline() {
         let has_layout = |it: &Hello| it.layout_count >= layout.count.into();
         if fresh_reports(core).await.is_ok_and(|all| all.iter().all(has_layout)) {
             break;

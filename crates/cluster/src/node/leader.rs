@@ -7,13 +7,13 @@
 
 use super::core::Core;
 use super::member::{Member, Role};
-use super::{balance, fitness, forward, growth, members, watch};
+use super::{balance, fitness, forward, growth, members, reach, watch};
 use crate::bugs::{Bug, Gap};
 use crate::error::ClusterError;
 use crate::net::messages::Method;
 use crate::raft::types::{LeaderId, Payload, lease};
 use bytes::Bytes;
-use courant::cluster::{Boxed, Consensus, Frontend, Proposer, Term, TermEnd};
+use courant::cluster::{Boxed, Consensus, Frontend, Proposer, Term, TermEnd, Timers};
 use courant::tasks::blocking;
 use courant::{Broker, OpenError};
 use openraft::errors::{ClientWriteError, ForwardReason};
@@ -180,9 +180,12 @@ impl Leader {
                 let is_low =
                     member.is_disk_low() && !member.health.is_majority_low.load(Ordering::Relaxed);
                 let is_unfit = self.is_unfit();
-                if (is_low || is_unfit)
+                let is_cut = reach::is_cut(core, &core.options.address);
+                let is_reached =
+                    |id| core.address_of(id).is_some_and(|it| !reach::is_cut(core, &it));
+                if (is_low || is_unfit || is_cut)
                     && let Some(successor) = best_successor(core, member).await
-                    && (is_unfit || core.has_space(successor))
+                    && (is_unfit || core.has_space(successor) && is_reached(successor))
                 {
                     return successor;
                 }
@@ -273,9 +276,12 @@ impl Consensus for Leader {
         self.is_deposed.load(Ordering::Relaxed)
     }
 
-    fn is_running(&self, process: u64) -> bool {
-        let Core { run, peers, .. } = &*self.core;
-        process == *run || peers.online().iter().any(|it| it.run == process && !it.is_stopping)
+    fn silence(&self, process: u64) -> Option<Duration> {
+        reach::silence(&self.core, process)
+    }
+
+    fn timers(&self) -> Timers {
+        self.core.timers()
     }
 
     fn is_stalled(&self) -> bool {

@@ -5,7 +5,7 @@
 
 use super::core::Core;
 use super::member::Member;
-use super::{fitness, peers, watch};
+use super::{fitness, peers, reach, watch};
 use crate::error::ClusterError;
 use crate::files::identity::show;
 use crate::net::messages::{Hello, Join, Method, Number};
@@ -21,9 +21,6 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 const POLL: Duration = Duration::from_millis(200);
-const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest wait for the commit of one change.
-pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of missing entries up to which a member counts as caught up.
 pub(super) const LAG_MAX: u64 = 100;
 
@@ -60,7 +57,7 @@ async fn ask_to_join(core: &Core, member: &Member) -> Result<u64, String> {
     let client = core.channels.to(&leader.ok_or("it has no leader")?, Target { cluster, node: 0 });
     let address = core.options.address.clone();
     let request = Join { node: member.id, address, shard: shard.into() };
-    let joined = timeout(JOIN_TIMEOUT, client.call(Method::Join, request)).await;
+    let joined = timeout(core.timers().patience(), client.call(Method::Join, request)).await;
     let joined = joined.map_err(|_| "the leader does not respond")?;
     joined.map(|Number { value }| value).map_err(|status| status.message().to_owned())
 }
@@ -73,7 +70,7 @@ pub(super) async fn promote(core: &Core, member: &Member) -> Result<(), ClusterE
         let changing = member.role.changing.lock().await;
         if let Some(voters) = next_voters(core, member) {
             let addresses: Vec<_> = voters.iter().filter_map(|id| core.address_of(*id)).collect();
-            if change(member, ChangeMembers::ReplaceAllVoters(voters)).await.is_ok() {
+            if change(core, member, ChangeMembers::ReplaceAllVoters(voters)).await.is_ok() {
                 let (shard, members) = (core.label(member.shard), addresses.join(","));
                 tracing::info!(shard, members, "the cluster's members have changed");
             }
@@ -137,8 +134,12 @@ fn next_voters(core: &Core, member: &Member) -> Option<BTreeSet<u64>> {
 }
 
 /// Commits a change, and returns the index of its entry.
-async fn change(member: &Member, change: ChangeMembers<u64, BasicNode>) -> Result<u64, Status> {
-    match timeout(CHANGE_TIMEOUT, member.raft.change_membership(change, false)).await {
+async fn change(
+    core: &Core,
+    member: &Member,
+    change: ChangeMembers<u64, BasicNode>,
+) -> Result<u64, Status> {
+    match timeout(core.timers().election(), member.raft.change_membership(change, false)).await {
         Ok(Ok(done)) => Ok(done.log_id.index),
         _ => Err(Status::unavailable("the leader cannot change the members at the moment")),
     }
@@ -159,7 +160,7 @@ pub(super) async fn add(core: &Core, join: Join) -> Result<u64, Status> {
         return Err(Status::unavailable("the leader is starting"));
     }
     let client = core.channels.to(&address, Target::default());
-    let hello = timeout(CHANGE_TIMEOUT, client.call::<_, Hello>(Method::Hello, ())).await;
+    let hello = timeout(core.timers().election(), client.call::<_, Hello>(Method::Hello, ())).await;
     let hello = hello.ok().and_then(Result::ok).unwrap_or_default().completed();
     if hello.report(member.shard).is_none_or(|report| report.node != node) {
         return Err(Status::unavailable(format!(
@@ -187,7 +188,7 @@ pub(super) async fn add(core: &Core, join: Join) -> Result<u64, Status> {
     let stale = stored.membership().learner_ids().filter(is_stale).collect();
     let changes =
         vec![ChangeMembers::RemoveNodes(stale), ChangeMembers::AddNodes([(node, new)].into())];
-    let index = change(member, ChangeMembers::Batch(changes)).await?;
+    let index = change(core, member, ChangeMembers::Batch(changes)).await?;
     let shard = core.label(member.shard);
     tracing::info!(shard, node = address, id = show(node), "a node is joining the cluster");
     Ok(index)
@@ -202,7 +203,7 @@ pub(super) async fn remove(core: &Core, member: &Member, id: u64) -> Result<(), 
     watch::greet_members(core, member).await;
     let (voters, online) = (member.voters(), core.online_voters(member));
     if !voters.contains(&id) {
-        return change(member, ChangeMembers::RemoveNodes([id].into())).await.map(drop);
+        return change(core, member, ChangeMembers::RemoveNodes([id].into())).await.map(drop);
     }
     let (left, online) = (voters.len() - 1, online.iter().filter(|it| **it != id).count());
     if online <= left / 2 {
@@ -219,7 +220,7 @@ pub(super) async fn remove(core: &Core, member: &Member, id: u64) -> Result<(), 
     } else {
         tracing::info!(shard = member.shard, node, "removing a replica from its shard");
     }
-    change(member, ChangeMembers::RemoveVoters([id].into())).await.map(drop)
+    change(core, member, ChangeMembers::RemoveVoters([id].into())).await.map(drop)
 }
 
 /// Returns the number of replicas that each shard other than shard 0 must keep.
@@ -232,7 +233,8 @@ pub(super) fn successors(core: &Core, member: &Member, leader: u64) -> Vec<u64> 
     let others = member.voters().into_iter().filter(|id| *id != leader);
     let mut healthy: Vec<_> = others.filter_map(|id| core.peers.member(id)).collect();
     healthy.retain(|it| !it.is_repairing && !it.host.is_stopping && it.host.impairment.is_none());
-    healthy.order_by_key(|it| (it.host.is_disk_low, Reverse(it.applied)));
+    let is_cut = |host: &Hello| reach::is_cut(core, &host.address);
+    healthy.order_by_key(|it| (it.host.is_disk_low, is_cut(&it.host), Reverse(it.applied)));
     healthy.iter().map(|it| it.node).collect()
 }
 
@@ -251,6 +253,7 @@ pub(super) async fn lead(core: &Core, member: &Member, id: u64) -> Result<(), St
         Some(it) if it.is_repairing => "is repairing its data",
         Some(it) if it.host.is_stopping => "is shutting down",
         Some(it) if it.host.impairment.is_some() => it.host.impairment(),
+        Some(it) if reach::is_cut(core, &it.host.address) => "is cut off from another node",
         Some(_) if !member.voters().contains(&id) => "is still joining",
         Some(_) if member.lags().get(&id).is_none_or(|lag| *lag > LAG_MAX) => {
             "is still catching up"

@@ -22,7 +22,8 @@
 //! | `repair.rs` | Fetches copies of the data and of single messages from other nodes |
 //!
 //! `forward.rs` connects clients and links to the leaders, and `admin.rs` serves the requests of
-//! administrators. `view.rs` reports to other nodes, and `status.rs` reports to users.
+//! administrators. `view.rs` reports to other nodes, `reach.rs` finds stopped nodes and cut links
+//! in those reports, and `status.rs` reports to users.
 
 mod admin;
 mod balance;
@@ -37,6 +38,7 @@ mod member;
 mod members;
 mod peers;
 mod placement;
+mod reach;
 mod repair;
 mod replicas;
 mod service;
@@ -64,9 +66,6 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-
-/// The longest wait for the transfer of leadership at shutdown.
-const HANDOVER_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// A node of a cluster.
 pub struct Node {
@@ -108,7 +107,8 @@ impl Node {
         builder.spawn(run).map_err(ClusterError::failed)?;
         let (address, tls) =
             (options.listen, Tls::new(&options.secret).map_err(ClusterError::failed)?);
-        let channels = Channels::new(tls.clone(), runtimes.clone());
+        let timers = options.timers();
+        let channels = Channels::new(tls.clone(), timers, runtimes.clone());
         peers::check_releases(&channels, &options).await.map_err(ClusterError::failed)?;
         let core = Arc::new(Core::new(options, data, broker, runtimes.clone(), channels));
         let listener =
@@ -116,7 +116,10 @@ impl Node {
         let resumed = tasks::spawn_on(&runtimes.raft, bootstrap::resume(Arc::clone(&core)));
         resumed.await.map_err(ClusterError::failed)??;
         let service = Arc::clone(&core) as Arc<dyn server::Service>;
-        tasks::spawn_on(&runtimes.raft, server::run(listener, tls, runtimes.clone(), service));
+        tasks::spawn_on(
+            &runtimes.raft,
+            server::run(listener, tls, timers, runtimes.clone(), service),
+        );
         Ok(Self { core, _thread: thread })
     }
 
@@ -165,10 +168,17 @@ impl Node {
     pub async fn drain(&self, patience: Duration) -> usize {
         self.core.condition.is_draining.store(true, Ordering::Relaxed);
         let transfers = self.core.members().map(|member| drain::hand_over(&self.core, member));
-        let _ = timeout(HANDOVER_TIME_MAX, join_all(transfers)).await;
+        let _ = timeout(self.core.timers().offline(), join_all(transfers)).await;
         let mut unacked = vec![None; self.core.used_shards().len()];
         let _ = timeout(patience, drain::run(&self.core, &mut unacked)).await;
         usize::try_from(unacked.iter().flatten().sum::<u64>()).unwrap_or(usize::MAX)
+    }
+
+    /// Keeps voting and leading while another node that is shutting down still has clients, for up
+    /// to `patience`. Call it once this node's own clients are gone.
+    pub async fn await_draining_peers(&self, patience: Duration) {
+        self.core.condition.is_drained.store(true, Ordering::Relaxed);
+        let _ = timeout(patience, drain::await_peers(&self.core)).await;
     }
 
     /// Returns true if the node has been removed from its cluster.
@@ -191,7 +201,7 @@ impl Node {
             member.raft.runtime_config().elect(false);
             terms.extend(member.role.terms.lock().take());
         }
-        let _ = timeout(HANDOVER_TIME_MAX, join_all(terms)).await;
+        let _ = timeout(self.core.timers().offline(), join_all(terms)).await;
     }
 
     /// Leaves the cluster's work to the other nodes, and closes the data directory.

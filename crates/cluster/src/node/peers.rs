@@ -2,10 +2,11 @@
 
 use crate::clock::{self, Instant};
 use crate::files::identity::show;
-use crate::net::channel::{Channels, Client};
+use crate::net::channel::{Channels, Client, REFUSED};
 use crate::net::messages::{Hello, Method, Report};
 use crate::net::wire::{Lane, Target};
 use crate::options::{ClusterOptions, Difference};
+use courant::cluster::Timers;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -13,8 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
 
-/// The age at which a node that does not respond counts as offline.
-const OFFLINE_AFTER: Duration = Duration::from_secs(3);
 /// The slowest response whose clock readings are used.
 const ACCURATE_WITHIN: Duration = Duration::from_millis(250);
 
@@ -27,8 +26,11 @@ const RELEASE_WAIT: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, Default)]
 pub(super) struct Peer {
     pub(super) hello: Option<Arc<Hello>>,
-    /// When the node last responded, unless a later attempt has failed.
-    seen: Option<Instant>,
+    /// When the node last responded.
+    pub(super) heard: Option<Instant>,
+    /// Since when only other nodes have reached it.
+    missed_since: Option<Instant>,
+    timers: Timers,
     /// The node's wall clock at an instant.
     wall: Option<(u64, Instant)>,
     /// Why the last attempt failed.
@@ -42,7 +44,13 @@ pub(super) struct Peer {
 impl Peer {
     /// Returns the last `Hello` if the node is online.
     pub(super) fn online(&self) -> Option<&Arc<Hello>> {
-        self.hello.as_ref().filter(|_| clock::is_within(self.seen, OFFLINE_AFTER))
+        let is_online = self.error.is_none() && clock::is_within(self.heard, self.timers.offline());
+        self.hello.as_ref().filter(|_| is_online)
+    }
+
+    /// Returns true if the node's machine has refused the last connection.
+    pub(super) fn is_refused(&self) -> bool {
+        self.error.as_deref() == Some(REFUSED)
     }
 
     /// Estimates the node's wall clock now.
@@ -66,10 +74,40 @@ impl std::ops::Deref for Online {
 }
 
 /// The other nodes, by address.
-#[derive(Debug, Default)]
-pub(super) struct Peers(Mutex<BTreeMap<String, Peer>>);
+#[derive(Debug)]
+pub(super) struct Peers(Mutex<BTreeMap<String, Peer>>, Timers);
 
 impl Peers {
+    pub(super) fn new(timers: Timers) -> Self {
+        Self(Mutex::default(), timers)
+    }
+
+    fn unknown(&self) -> Peer {
+        Peer { timers: self.1, ..Peer::default() }
+    }
+
+    /// Notes which offline nodes the others reach. Returns true if there are any.
+    pub(super) fn note_missed(&self) -> bool {
+        let online = self.online();
+        let mut peers = self.0.lock();
+        for (address, peer) in &mut *peers {
+            let is_missed = peer.online().is_none()
+                && !peer.is_misconfigured
+                && online.iter().any(|it| it.reached.contains(address));
+            peer.missed_since = is_missed.then(|| peer.missed_since.unwrap_or_else(clock::now));
+        }
+        peers.values().any(|it| it.missed_since.is_some())
+    }
+
+    /// Returns the nodes that only others have reached for longer than a new connection can take.
+    pub(super) fn cut_off(&self) -> Vec<String> {
+        let limit = self.1.response() + self.1.ping_interval() / 2;
+        let peers = self.0.lock();
+        let cut =
+            peers.iter().filter(|it| it.1.missed_since.is_some_and(|it| it.elapsed() > limit));
+        cut.map(|(address, _)| address.clone()).collect()
+    }
+
     pub(super) fn all(&self) -> BTreeMap<String, Peer> {
         self.0.lock().clone()
     }
@@ -109,7 +147,7 @@ impl Peers {
         let mut peers = self.0.lock();
         peers.retain(|address, _| addresses.contains(address));
         let is_due = |address: &String| {
-            let peer = peers.entry(address.clone()).or_default();
+            let peer = peers.entry(address.clone()).or_insert_with(|| self.unknown());
             let is_due = !peer.is_pending && !clock::is_within(peer.asked, interval);
             if is_due {
                 (peer.is_pending, peer.asked) = (true, Some(clock::now()));
@@ -129,11 +167,11 @@ impl Peers {
         options: &ClusterOptions,
     ) -> Option<Arc<Hello>> {
         let start = clock::now();
-        let result = tokio::time::timeout(OFFLINE_AFTER, client.call(Method::Hello, ())).await;
+        let result = tokio::time::timeout(self.1.offline(), client.call(Method::Hello, ())).await;
         let result = result.unwrap_or_else(|_| Err(Status::unavailable("it does not respond")));
         let is_accurate = start.elapsed() <= ACCURATE_WITHIN;
         let mut peers = self.0.lock();
-        let peer = peers.entry(address.to_owned()).or_default();
+        let peer = peers.entry(address.to_owned()).or_insert_with(|| self.unknown());
         peer.is_pending = false;
         match result.and_then(|hello| check(hello, address, cluster, options)) {
             Ok(hello) => {
@@ -141,11 +179,12 @@ impl Peers {
                     peer.wall = Some((hello.wall_ms, clock::now()));
                 }
                 (peer.error, peer.is_misconfigured) = (None, false);
-                (peer.hello, peer.seen) = (Some(Arc::new(hello)), Some(clock::now()));
+                (peer.hello, peer.heard) = (Some(Arc::new(hello)), Some(clock::now()));
                 peer.hello.clone().filter(|_| is_accurate)
             }
             Err(status) => {
-                let (error, was_online) = (status.message(), peer.seen.take().is_some());
+                let error = status.message();
+                let was_online = peer.heard.is_some() && peer.error.is_none();
                 peer.is_misconfigured = status.code() == Code::FailedPrecondition;
                 if peer.is_misconfigured {
                     client.disconnect(Lane::Control);

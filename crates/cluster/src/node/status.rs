@@ -6,7 +6,7 @@ use super::members::{self, LAG_MAX};
 use super::peers::Peer;
 use super::view::{self, View};
 use super::watch::SKEW_MS_MAX;
-use super::{balance, fitness};
+use super::{balance, fitness, reach};
 use crate::files::identity::show;
 use crate::net::messages::{Hello, Seat};
 use courant::OrderBy as _;
@@ -45,6 +45,13 @@ pub(super) fn is_settled(core: &Core, shard: u16) -> bool {
         && core.member(shard).map_or(shard != 0, |member| is_current(&member))
 }
 
+/// Returns true if a shard has elected a leader while one of the nodes is offline.
+fn is_resuming(core: &Core, shard: u16) -> bool {
+    let is_elected = core.member(shard).is_some_and(|it| it.is_leading())
+        || core.peers.leader(shard).is_some_and(|it| Some(it.node) == core.leader(shard));
+    is_elected && core.peers.all().values().any(|it| it.online().is_none())
+}
+
 /// Returns the state of a shard without a leader, and what to do about it.
 fn without_leader(core: &Core, shard: u16) -> (ClusterState, String) {
     let is_formed = |it: &Member| it.voters().contains(&it.id) && !members::is_forming(core, it);
@@ -63,6 +70,13 @@ fn without_leader(core: &Core, shard: u16) -> (ClusterState, String) {
         (known.unwrap_or(core.options.replicas.into()), online)
     };
     let of = core.label(shard).map(|shard| format!(" for shard {shard}")).unwrap_or_default();
+    if online > voters / 2 && is_resuming(core, shard) {
+        let text = format!(
+            "no leader{of}: the new one is waiting for a node that does not respond; try again in \
+             a few seconds"
+        );
+        return (ClusterState::NoLeader, text);
+    }
     if online > voters / 2 {
         let is_slow = View::of(core).0.iter().any(|it| it.sync_ms >= fitness::SLOW_SYNC_MS);
         let advice = if is_slow {
@@ -164,7 +178,9 @@ pub(super) fn report(core: &Core) -> ClusterStatus {
         }
     };
     let view = View::of(core);
-    let is_fit = view.0.iter().all(|it| it.impairment.is_none() && !it.has_diverged);
+    let cut_links = reach::cut_links(&view);
+    let is_fit =
+        view.0.iter().all(|it| it.impairment.is_none() && !it.has_diverged) && cut_links.is_empty();
     status.state = if leader.is_none() {
         let (state, problem) = without_leader(core, 0);
         status.problems.push(problem);
@@ -174,7 +190,12 @@ pub(super) fn report(core: &Core) -> ClusterStatus {
     } else {
         ClusterState::Degraded
     };
-    status.problems.extend(status.nodes.iter().flat_map(|it| problems(it, peers.get(&it.address))));
+    status.problems.extend(cut_links.iter().map(|[one, other]| {
+        format!("{one} and {other} are running, but cannot reach each other; repair the network")
+    }));
+    let cut_off = core.peers.cut_off();
+    let others = status.nodes.iter().filter(|it| !cut_off.contains(&it.address));
+    status.problems.extend(others.flat_map(|it| problems(it, peers.get(&it.address))));
     status.problems.extend(view.0.iter().flat_map(|hello| reported(core, hello)));
     let members = status.nodes.iter().filter(|it| it.role != NodeRole::Peer).count();
     if leader.is_some() && members < core.options.peers.len().min(3) {

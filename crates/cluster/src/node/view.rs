@@ -2,7 +2,7 @@
 
 use super::core::Core;
 use super::member::Member;
-use super::{fitness, members};
+use super::{fitness, members, reach};
 use crate::net::messages::{Hello, Leading, Report, Seat};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -60,6 +60,9 @@ pub(super) fn hello(core: &Core) -> Hello {
             .collect(),
         reverted: reverted.collect(),
         has_diverged: core.condition.has_diverged.load(Ordering::Relaxed),
+        reached: reach::reached(core),
+        cut_off: core.peers.cut_off(),
+        is_drained: core.condition.is_drained.load(Ordering::Relaxed),
     }
 }
 

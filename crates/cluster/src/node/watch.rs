@@ -30,7 +30,8 @@ pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
     let mut checks = 0;
     loop {
         fitness::check_syncs(&core, &mut checks);
-        let is_settled = core.shards().all(|shard| status::is_settled(&core, shard));
+        let is_settled =
+            !core.peers.note_missed() && core.shards().all(|it| status::is_settled(&core, it));
         greet_due(&core, if is_settled { GREETING_INTERVAL } else { SHORT_GREETING_INTERVAL });
         let Some(member) = core.member(0) else {
             tokio::time::sleep(TICK / 2).await;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use courant::OrderBy as _;
@@ -24,6 +25,9 @@ use parking_lot::Mutex;
 use crate::config::Settings;
 use crate::serve::tasks::Tasks;
 use crate::shards;
+
+/// The time that another node may need after its drain, to close its connections.
+const PEER_CLOSE_TIME: Duration = Duration::from_secs(1);
 
 /// The owner of the data directory or database.
 pub(crate) enum Backend {
@@ -238,6 +242,8 @@ impl Backend {
             if let Some(home) = &terms.home {
                 home.close().await;
             }
+            let drain = terms.state.lock().settings.drain;
+            node.await_draining_peers(drain + PEER_CLOSE_TIME).await;
             node.step_down().await;
         }
     }

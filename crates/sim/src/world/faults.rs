@@ -7,10 +7,10 @@ use courant::memory::SHARE_PERCENT;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::World;
 use super::incidents::Incident;
 use super::network::sent_chunks;
 use super::raft::LEASE_MS;
+use super::{NODES, World};
 use crate::host::{MEMORY_BYTES, Process, below, now_ms, sleep_ms};
 use crate::rules::Rule;
 use crate::trace;
@@ -45,6 +45,8 @@ pub(crate) enum FaultKind {
     LostReply,
     /// The connections of a node to the others are reset.
     BrokenStream,
+    /// A node and the next one cannot reach each other, but both reach the third.
+    CutLink,
     /// A shard has no majority, although all nodes run.
     StoppedShard,
 }
@@ -63,13 +65,14 @@ impl FaultKind {
         Self::FullQueue,
     ];
     /// The faults that only a cluster can have.
-    pub(crate) const OF_CLUSTERS: [Self; 7] = [
+    pub(crate) const OF_CLUSTERS: [Self; 8] = [
         Self::Transfer,
         Self::Reelection,
         Self::DeposedLeader,
         Self::FailedProposal,
         Self::LostReply,
         Self::BrokenStream,
+        Self::CutLink,
         Self::StoppedShard,
     ];
 
@@ -79,11 +82,6 @@ impl FaultKind {
 
     pub(crate) fn ends_process(self) -> bool {
         matches!(self, Self::Crash | Self::PowerCut | Self::CleanStop)
-    }
-
-    /// Returns true if the other nodes cannot reach the server, although it keeps its clients.
-    pub(super) fn hides_node(self) -> bool {
-        matches!(self, Self::PausedNode | Self::DeposedLeader)
     }
 
     /// Returns true if the fault can end a broker, or its term.
@@ -291,11 +289,15 @@ impl World {
                 group.loses_replies.store(false, Relaxed);
             }
             FaultKind::BrokenStream => self.reset_connections(index),
-            FaultKind::DeposedLeader => {
-                self.servers[index].isolations.fetch_add(1, Relaxed);
+            FaultKind::DeposedLeader | FaultKind::CutLink => {
+                let cuts = match kind {
+                    FaultKind::CutLink => &self.connection(index, (index + 1) % NODES).cuts,
+                    _ => &self.servers[index].isolations,
+                };
+                cuts.fetch_add(1, Relaxed);
                 self.tick();
                 self.outlast(lasts_ms).await;
-                self.servers[index].isolations.fetch_sub(1, Relaxed);
+                cuts.fetch_sub(1, Relaxed);
             }
             _ => {
                 group.state.lock().stops += 1;

@@ -19,6 +19,23 @@ const SETTLING_MS: u64 = 2_500;
 /// The time after which requests can also fail if no leader lasts for [`SETTLING_MS`].
 const UNREST_MS: u64 = 8_000;
 
+/// The time without contact to a leader after which a node can lose its connections. A leader
+/// waits 8 seconds from the last greeting, and a new connection can take a second.
+const ABSENCE_MS: u64 = 6_500;
+/// The time that a node needs to use a contact.
+const CONTACT_MS: u64 = 700;
+
+/// The last times at which a node could reach the leader of a shard, and could not.
+#[derive(Debug, Default)]
+#[expect(clippy::struct_field_names, reason = "names end with their unit")]
+struct Contact {
+    /// The last time at which it had been able to for [`CONTACT_MS`].
+    present_at_ms: u64,
+    away_at_ms: u64,
+    /// The last time at which it had been away for [`ABSENCE_MS`].
+    lost_at_ms: Option<u64>,
+}
+
 /// The last times at which a shard had a leader, had none, and had one that had settled.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_field_names, reason = "names end with their unit")]
@@ -47,16 +64,18 @@ pub(super) struct Incident {
 pub(crate) struct Incidents {
     pub(super) all: Mutex<Vec<Incident>>,
     leaderships: Mutex<BTreeMap<u16, Leadership>>,
-    /// The last time at which the home of each node has lost a stream to a leader that runs on.
-    breaks: Mutex<BTreeMap<usize, u64>>,
+    /// By node and shard.
+    contacts: Mutex<BTreeMap<(usize, u16), Contact>>,
 }
 
 impl Incidents {
-    pub(super) fn note_leader(&self, shard: u16, has_leader: bool) {
+    pub(super) fn note_leader(&self, shard: u16, has_leader: bool, is_serving: bool) {
         let (mut leaderships, now) = (self.leaderships.lock(), now_ms());
         let last = leaderships.entry(shard).or_default();
         if has_leader {
             last.led_at_ms = now;
+        }
+        if has_leader && is_serving {
             if now >= last.vacant_at_ms + SETTLING_MS {
                 last.settled_at_ms = now;
             }
@@ -70,8 +89,17 @@ impl Incidents {
         }
     }
 
-    pub(super) fn note_break(&self, server: usize) {
-        self.breaks.lock().insert(server, now_ms());
+    pub(super) fn note_contact(&self, of: (usize, u16), is_reached: bool) {
+        let (mut contacts, now) = (self.contacts.lock(), now_ms());
+        let last = contacts.entry(of).or_default();
+        if !is_reached {
+            last.away_at_ms = now;
+        } else if now >= last.away_at_ms + CONTACT_MS {
+            last.present_at_ms = now;
+        }
+        if now >= last.present_at_ms + ABSENCE_MS {
+            last.lost_at_ms = Some(now);
+        }
     }
 
     pub(super) fn has_active_fault(&self) -> bool {
@@ -132,23 +160,19 @@ impl Incidents {
             let mut times = all.iter().filter(|it| uses(*it.0)).filter_map(|it| at_ms(it.1));
             times.any(|it| it + AFTERMATH_MS >= ms)
         };
+        let is_lost = |(&(node, shard), it): (&(usize, u16), &Contact)| {
+            node == server && uses(shard) && it.lost_at_ms.is_some_and(|it| it + AFTERMATH_MS >= ms)
+        };
         if recent.iter().any(is_down) || had(|it| it.outage_at_ms) {
             return true;
         }
-        if had(|it| it.unrest_at_ms) {
-            trace::excuse(Exception::ShortTermsCloseConnections);
+        if self.contacts.lock().iter().any(is_lost) {
             return true;
         }
-        let is_absent = |it: &Incident| it.server == server && it.kind.hides_node();
-        let broken_at_ms = self.breaks.lock().get(&server).copied();
-        // A node that returns during a leader change goes on waiting.
-        let has_changed = recent.iter().any(|it| it.kind.ends_brokers());
-        let absent_since_ms = if has_changed { ms.saturating_sub(OUTAGE_MS) } else { ms };
-        let is_excused = self.since(absent_since_ms).iter().any(is_absent)
-            || broken_at_ms.is_some_and(|it| it + OUTAGE_MS + AFTERMATH_MS >= ms);
-        if is_excused {
-            trace::excuse(Exception::ShortBreakClosesConnections);
+        let has_unrest = had(|it| it.unrest_at_ms);
+        if has_unrest {
+            trace::excuse(Exception::ShortTermsCloseConnections);
         }
-        is_excused
+        has_unrest
     }
 }

@@ -6,15 +6,13 @@ use std::time::Duration;
 use courant::cluster::{Boxed, ClusterClock, Shards, Tunnel};
 use courant::{Refusal, Refused};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::member::Member;
 use super::network::{CHUNKS, Path};
 use super::node::Node;
 use crate::host::sleep_ms;
 
-/// How long a link waits for a leader.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(25);
 /// How long the last responses of a former leader are still passed on.
 const GRACE_MS: u64 = 500;
@@ -41,25 +39,36 @@ pub(super) struct Links(pub(super) &'static Node);
 
 impl Links {
     async fn find(&self, shard: u16, seeker: Seeker) -> Result<Tunnel, Refused> {
-        let own = self.0.member(shard);
+        let (own, start, timers) = (self.0.member(shard), Instant::now(), self.timers());
         let search = async {
             loop {
                 let mut leaders = own.known_leader.subscribe();
                 if let Some(tunnel) = seeker.accept(own) {
-                    return tunnel;
+                    return Some(tunnel);
                 }
                 let leader = *leaders.borrow_and_update();
                 if let Some(leader) = leader.filter(|it| *it != self.0.index) {
                     tokio::select! {
-                        Some(tunnel) = self.open(own, leader, seeker) => return tunnel,
+                        Some(tunnel) = self.open(own, leader, seeker) => return Some(tunnel),
                         _ = leaders.changed() => continue,
-                        () = sleep_ms(GRACE_MS) => continue,
+                        () = sleep_ms(GRACE_MS) => {}
                     }
+                }
+                let is_elected = leader.is_some_and(|it| self.has_term(it, shard));
+                if start.elapsed() >= timers.election() && !is_elected {
+                    return None;
                 }
                 let _ = timeout(RETRY, leaders.changed()).await;
             }
         };
-        timeout(LEADER_TIMEOUT, search).await.map_err(|_| Refusal::NoLeader.into())
+        timeout(timers.patience(), search).await.ok().flatten().ok_or(Refusal::NoLeader.into())
+    }
+
+    /// Returns true if a node can be reached, and has started a term.
+    fn has_term(&self, leader: usize, shard: u16) -> bool {
+        let Node { world, index, .. } = *self.0;
+        let accepts = |it: &Node| it.index == leader && it.member(shard).homes.borrow().is_some();
+        (leader == index || world.can_talk(index, leader)) && world.nodes().any(accepts)
     }
 
     /// Opens a stream to another node. Waits while that node is starting its term.
@@ -72,24 +81,20 @@ impl Links {
             loses_responses: Some(&world.group(own.shard).loses_replies),
             chunks: CHUNKS,
         };
-        let (far, member) = loop {
+        let far = loop {
             path.travel().await;
             let node = world.nodes().find(|it| it.index == leader && it.process.is_running());
             let member = node.map(|it| it.member(own.shard));
-            if let Some(found) = member.and_then(|it| seeker.accept(it)).zip(member) {
+            if let Some(found) = member.and_then(|it| seeker.accept(it)) {
                 break found;
             }
             sleep_ms(5).await;
         };
-        let term = *member.leading.borrow();
         let (broken, leaders) = (connection.broken(), own.known_leader.subscribe());
         Some(path.extend(far, async move {
             tokio::select! {
-            () = broken => {}
-            () = replaced(leaders, leader) => {} }
-            let runs_on = member.node.process.is_alive() && *member.leading.borrow() == term;
-            if runs_on && matches!(seeker, Seeker::Home) {
-                world.incidents.note_break(own.node.index);
+                () = broken => {}
+                () = replaced(leaders, leader) => {}
             }
         }))
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use courant::cluster::{
     ApplyError, Boxed, Consensus, Frontend, Homes, Missing, Peers, Proposer, Replica,
-    ReplicaHandle, Term, TermEnd,
+    ReplicaHandle, Term, TermEnd, Timers,
 };
 use courant::tasks::blocking;
 use courant::{Broker, OpenError};
@@ -229,8 +229,12 @@ impl Consensus for Leader {
         self.member.failed_term.load(Relaxed) == self.term
     }
 
-    fn is_running(&self, process: u64) -> bool {
-        self.member.node.sees_running(process)
+    fn silence(&self, process: u64) -> Option<Duration> {
+        self.member.node.silence(process)
+    }
+
+    fn timers(&self) -> Timers {
+        Timers::default()
     }
 
     fn is_stalled(&self) -> bool {

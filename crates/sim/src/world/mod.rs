@@ -129,7 +129,12 @@ impl World {
         self.nodes().filter(|it| it.process.is_running()).for_each(Node::greet);
         for shard in 0..self.shards {
             self.tick_group(shard);
-            self.incidents.note_leader(shard, self.can_commit(shard));
+            let leader = self.committing_leader(shard);
+            self.incidents.note_leader(shard, leader.is_some(), self.leader(shard).is_some());
+            for node in 0..NODES {
+                let is_reached = leader.is_some_and(|it| it == node || self.can_talk(it, node));
+                self.incidents.note_contact((node, shard), is_reached);
+            }
         }
     }
 
@@ -150,7 +155,18 @@ impl World {
             let node = it.running.lock().as_ref().and_then(|it| it.node);
             it.isolations.load(Relaxed) == 0 && node.is_some_and(|it| it.process.is_running())
         };
-        one != other && is_online(&self.servers[one]) && is_online(&self.servers[other])
+        let are_online = is_online(&self.servers[one]) && is_online(&self.servers[other]);
+        one != other && are_online && self.connection(one, other).cuts.load(Relaxed) == 0
+    }
+
+    /// Returns true if a node learns that another machine runs no node.
+    fn is_refused(&self, one: usize, other: usize) -> bool {
+        let is_cut = |it: usize| self.servers[it].isolations.load(Relaxed) > 0;
+        let server = &self.servers[other];
+        one != other
+            && server.running.lock().is_none()
+            && !(server.is_off.load(Relaxed) || is_cut(one) || is_cut(other))
+            && self.connection(one, other).cuts.load(Relaxed) == 0
     }
 
     fn latency_ms(&self) -> u64 {

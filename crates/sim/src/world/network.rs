@@ -3,7 +3,7 @@
 //! As with gRPC, all streams between two nodes share a connection, which breaks when its pings
 //! have not been answered for two to three seconds.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 use courant::cluster::Tunnel;
@@ -21,6 +21,8 @@ const PING_INTERVAL_MS: u64 = 1_000;
 /// The connection between two nodes.
 #[derive(Debug, Default)]
 pub(super) struct Connection {
+    /// The number of faults that cut just this link.
+    pub(super) cuts: AtomicU32,
     is_stalled: watch::Sender<bool>,
     /// The time at which a stalled connection breaks.
     breaks_at_ms: Mutex<Option<u64>>,

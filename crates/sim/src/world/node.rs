@@ -1,6 +1,6 @@
 //! One run of a cluster node: its home, its listeners and its members, wired as in the server.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use courant::cluster::{
 use courant::{Access, Broker, EngineTime, Refusal, Refused};
 use courant_protocols::cluster::{Listeners, PipedListeners};
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -19,8 +20,6 @@ use super::member::Member;
 use super::{GRACE, NODES, Server, World};
 use crate::host::{Process, below, now_ms, sleep_ms};
 
-/// How long a node counts as online after it has last responded.
-const ONLINE_MS: u64 = 3_000;
 /// The largest difference between wall clocks that count as agreeing.
 const SKEW_MS_MAX: u64 = 60_000;
 /// The longest wait for transfers, and then for the jobs of the node's consumers.
@@ -34,8 +33,8 @@ pub(super) struct Node {
     layout: SharedLayout,
     members: OnceLock<Vec<Member>>,
     front: OnceLock<Front>,
-    /// When each other node has last responded.
-    seen_at_ms: [AtomicU64; NODES],
+    /// The process of each other node that has last responded, and the time of that.
+    seen: Mutex<[(Option<u64>, u64); NODES]>,
     is_draining: AtomicBool,
     stepping_down: watch::Sender<bool>,
 }
@@ -49,7 +48,7 @@ struct Front {
 impl Node {
     /// Creates a node. Call it on a thread of its process.
     pub(super) fn new(world: &'static World, index: usize) -> &'static Self {
-        let (members, front, seen_at_ms, is_draining, stepping_down) = Default::default();
+        let (members, front, is_draining, stepping_down) = Default::default();
         let node: &'static Self = Box::leak(Box::new(Self {
             world,
             index,
@@ -58,7 +57,7 @@ impl Node {
             layout: SharedLayout::new(world.shards),
             members,
             front,
-            seen_at_ms,
+            seen: Mutex::new([(None, now_ms()); NODES]),
             is_draining,
             stepping_down,
         }));
@@ -150,12 +149,24 @@ impl Node {
         drop(self.stepping_down.subscribe().wait_for(|it| *it).await);
     }
 
-    /// Returns true if this node believes that a process is running, and is not stopping.
-    pub(super) fn sees_running(&self, process: u64) -> bool {
-        let is_seen = |it: &Self| now_ms() < self.seen_at_ms[it.index].load(Relaxed) + ONLINE_MS;
-        let is_online = |it: &Self| is_seen(it) && !it.is_stepping_down();
-        process == self.process.id
-            || self.world.nodes().any(|it| it.process.id == process && is_online(it))
+    /// Returns how long no node has heard from a process, or `None` if it is known to have stopped.
+    pub(super) fn silence(&self, process: u64) -> Option<Duration> {
+        if process == self.process.id {
+            return Some(Duration::ZERO);
+        }
+        let (seen, world) = (*self.seen.lock(), self.world);
+        let wanted = Some(process).filter(|_| seen.iter().any(|it| it.0 == Some(process)));
+        let silence = |index: usize| {
+            let node = world.nodes().find(|it| it.index == index);
+            let is_stopping =
+                world.can_talk(self.index, index) && node.is_some_and(Self::is_stepping_down);
+            let is_relayed = node.is_some_and(|it| it.process.id == process)
+                && (0..NODES).any(|it| world.can_talk(self.index, it) && world.can_talk(it, index));
+            let ms = if is_relayed { 0 } else { now_ms() - seen[index].1 };
+            (!is_stopping && !world.is_refused(self.index, index)).then_some(ms)
+        };
+        let others = (0..NODES).filter(|it| *it != self.index && seen[*it].0 == wanted);
+        others.filter_map(silence).min().map(Duration::from_millis)
     }
 
     /// Returns another node that could lead.
@@ -169,7 +180,7 @@ impl Node {
     /// Exchanges greetings, from which a node learns who is online, and what their clocks show.
     pub(super) fn greet(&'static self) {
         for other in self.world.nodes().filter(|it| self.world.can_talk(self.index, it.index)) {
-            self.seen_at_ms[other.index].store(now_ms(), Relaxed);
+            self.seen.lock()[other.index] = (Some(other.process.id), now_ms());
             for leader in other.members().iter().filter(|it| it.serving.borrow().is_some()) {
                 let Some(handle) = leader.handle.lock().clone() else { continue };
                 let engine_ms = other.process.enter(|| handle.engine_ms());

@@ -63,11 +63,11 @@ impl World {
             && (0..self.servers.len()).any(|other| other != own && self.reaches(state, own, other))
     }
 
-    /// Returns true if a shard has a leader that serves and reaches a majority.
-    pub(super) fn can_commit(&self, shard: u16) -> bool {
-        let serves = self.leader(shard).is_some();
+    /// Returns the node of a shard's leader, if that accepts homes and reaches a majority.
+    pub(super) fn committing_leader(&self, shard: u16) -> Option<usize> {
         let state = &self.group(shard).state.lock();
-        serves && state.leader.is_some_and(|it| self.has_majority(state, it))
+        let works = |it: &&Member| it.homes.borrow().is_some() && it.leading.borrow().is_some();
+        state.leader.filter(works).filter(|it| self.has_majority(state, it)).map(|it| it.node.index)
     }
 
     /// Sends heartbeats, lets leaders without a majority step down, and holds elections.

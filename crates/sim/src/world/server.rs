@@ -1,7 +1,7 @@
 //! A machine with lasting disks, on which a standalone broker or a cluster node runs.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use courant::cluster::Tunnel;
@@ -31,6 +31,8 @@ pub(super) struct Server {
     disks: Vec<SimDisk>,
     /// The number of faults that cut the machine off from the other nodes.
     pub(super) isolations: AtomicU32,
+    /// Whether the machine has no power, so that it does not even refuse connections.
+    pub(super) is_off: AtomicBool,
     pub(super) running: Mutex<Option<Running>>,
     listeners: Mutex<Option<PipedListeners>>,
 }
@@ -48,8 +50,9 @@ pub(super) struct Running {
 impl Server {
     pub(super) fn new(name: String, shards: u16) -> Self {
         let disks = (0..shards.max(1)).map(|_| SimDisk::new()).collect();
-        let (volume, isolations, running, listeners) = Default::default();
-        Self { name, machine: Machine::new(), volume, disks, isolations, running, listeners }
+        let (volume, isolations, is_off, running, listeners) = Default::default();
+        let machine = Machine::new();
+        Self { name, machine, volume, disks, isolations, is_off, running, listeners }
     }
 
     pub(super) fn mount(&'static self, shard: u16) -> Arc<dyn Disk> {
@@ -63,7 +66,7 @@ impl Server {
     /// Starts the process of the server with this index.
     pub(super) fn start(&'static self, world: &'static World, index: usize) {
         let process = Process::start(&self.name, self.machine, world.timing.jitter);
-
+        self.is_off.store(false, Relaxed);
         let (stop, mut stopped) = watch::channel(false);
         *self.running.lock() = Some(Running { process, node: None, standalone: None, stop });
         process.spawn(async move {
@@ -113,6 +116,7 @@ impl Server {
     /// Ends the process without running any of its code. A power cut also loses unsynced data.
     pub(super) fn kill(&self, is_power_cut: bool) {
         self.process().inspect(|it| it.kill());
+        self.is_off.store(is_power_cut, Relaxed);
         std::mem::forget((self.running.lock().take(), self.listeners.lock().take()));
         for disk in &self.disks {
             if is_power_cut { disk.crash(below(u64::MAX)) } else { disk.kill() }

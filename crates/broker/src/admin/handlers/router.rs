@@ -38,7 +38,8 @@ impl Call<Session> for Execute<'_> {
     async fn run(self, session: &mut Session) -> Self::Reply {
         let Self { request } = self;
         let request = from_json(request)?;
-        let (repeat, mut repeats) = (repeat_of(&request)?, Repeats::start());
+        let repeat = repeat_of(&request)?;
+        let mut repeats = Repeats::start(session.local().shard.timers());
         let mut is_repeated = session.local().may_be_repeated();
         loop {
             let mut twin = twin_with_links(session)?.filter(|_| !is_nameless(&request));

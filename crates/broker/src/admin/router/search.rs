@@ -47,7 +47,7 @@ impl Session {
         shards: ShardSet,
         call: C,
     ) -> Result<Vec<(u16, Result<C::Reply, Refusal>)>, Refused> {
-        let mut repeats = Repeats::start();
+        let mut repeats = Repeats::start(self.local().shard.timers());
         let mut parts = self.router.gather_from(shards, call.request()).await;
         let has_changed = |it: &(u16, Result<_, _>)| matches!(it.1, Err(Refusal::LeaderChanged));
         while parts.iter().any(has_changed) && repeats.try_again().await {

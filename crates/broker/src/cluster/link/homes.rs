@@ -1,21 +1,24 @@
-//! The leader's side of the homes. A term starts by waiting for all that have joined, and restores
-//! their sessions before it delivers anything.
+//! The leader's side of the homes.
+//!
+//! A term delivers nothing until each home that has joined has resumed or ended, because any
+//! message may be unacked there. While it waits for a silent node, the others can already publish.
 
+use super::lines::Lines;
 use super::server::append;
-use super::stream::{Attached, Links};
+use super::stream::{Attached, Frames, Links};
 use crate::broker::Broker;
-use crate::clock::Stopwatch;
 use crate::delivery::link::decode;
-use crate::delivery::link::frame::{self, Reader, Writer, stream};
+use crate::delivery::link::frame::{Writer, stream};
 use crate::delivery::link::journal::{LinkState, Unacked};
+use crate::delivery::link::line::{self, Connection, Line};
 use crate::delivery::link::stream::Open;
 use crate::delivery::partition::Tunnel;
+use crate::delivery::timers::Timers;
 use crate::platform::tasks;
 use crate::session::local::outcome_log::home_record;
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
-use bytes::Bytes;
-use courant_engine::{HOME_FORMAT, Home, HomeChange, Record, Refusal};
+use courant_engine::{Engine, Home, HomeChange, Record, Refusal};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -23,24 +26,25 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-/// How long a new leader waits for the home of a node that is offline.
-const OFFLINE_WAIT_MS: u64 = 250;
-/// The same for a node that is running.
-const RUNNING_WAIT_MS: u64 = 5_000;
 const POLL: Duration = Duration::from_millis(2);
+
+/// Returns how long the process with an ID has been silent, or `None` if it has stopped.
+pub(crate) type Silence<'a> = &'a (dyn Fn(u64) -> Option<Duration> + Sync);
 
 /// Serves the homes of a cluster for one leadership term.
 pub struct Homes {
     broker: Broker,
-    /// `None` once no more homes can resume.
-    waiting: Mutex<Option<Waiting>>,
+    timers: Timers,
+    lines: Lines,
+    waiting: Mutex<Waiting>,
     news: Notify,
 }
 
-#[derive(Default)]
+/// The homes of earlier terms that have not been restored.
 struct Waiting {
+    absent: BTreeMap<u64, Home>,
     arrivals: BTreeMap<u64, Arrival>,
     /// The nodes whose earlier homes have ended by themselves.
     joining: BTreeSet<u64>,
@@ -48,6 +52,7 @@ struct Waiting {
 
 /// A home that is ready to resume.
 struct Arrival {
+    stored: Home,
     links: Links,
     states: Vec<LinkState>,
     done: oneshot::Sender<(Links, Vec<Attached>)>,
@@ -67,41 +72,24 @@ fn drop_earlier_deliveries(arrivals: &mut BTreeMap<u64, Arrival>) {
     }
 }
 
-impl Homes {
-    /// Prepares to accept streams. The broker delivers nothing until [`Self::resume`] has returned.
-    pub fn new(broker: Broker) -> Arc<Self> {
-        let waiting = (broker.shard().phase() == Phase::Resuming).then(Waiting::default);
-        Arc::new(Self { broker, waiting: Mutex::new(waiting), news: Notify::new() })
-    }
+/// The sessions that a term has restored so far.
+#[derive(Default)]
+struct Restored {
+    has_any: bool,
+    /// Whether some of their deliveries could not be loaded.
+    is_partial: bool,
+    /// The records that have yet to be committed.
+    records: Vec<Record<'static>>,
+    /// The homes that have yet to be accepted.
+    homes: Vec<(oneshot::Sender<(Links, Vec<Attached>)>, (Links, Vec<Attached>))>,
+}
 
-    fn shard(&self) -> &Shard {
-        self.broker.shard()
-    }
-
-    /// Waits for the homes of earlier terms, restores their sessions, and ends those that do not
-    /// come. `is_running` tells whether the process with an ID still responds.
-    pub async fn resume(&self, is_running: &(dyn Fn(u64) -> bool + Sync)) {
-        let (joined, watch) = (self.shard().lock().engine.homes().clone(), Stopwatch::start());
-        let is_awaited = |waiting: &Waiting, home: &u64, node: u64| {
-            let limit_ms = if is_running(node) { RUNNING_WAIT_MS } else { OFFLINE_WAIT_MS };
-            !waiting.arrivals.contains_key(home)
-                && !waiting.joining.contains(&node)
-                && watch.passed_ms() < limit_ms
-        };
-        let is_open =
-            |waiting: &Waiting| joined.iter().any(|it| is_awaited(waiting, it.0, it.1.node));
-        while self.waiting.lock().as_ref().is_some_and(is_open) {
-            let _ = timeout(10 * POLL, self.news.notified()).await;
-        }
-        let Some(Waiting { mut arrivals, .. }) = self.waiting.lock().take() else { return };
-        let absent = joined.keys().filter(|home| !arrivals.contains_key(home));
-        let mut records: Vec<_> = absent.map(|id| home_record(*id, HomeChange::Ended)).collect();
-        let (has_absent, mut may_load) = (!records.is_empty(), true);
+impl Restored {
+    async fn add(&mut self, mut arrivals: BTreeMap<u64, Arrival>) {
         drop_earlier_deliveries(&mut arrivals);
-        let mut resumed = Vec::new();
-        for (home, Arrival { mut links, states, done }) in arrivals {
-            let Home { handled: mut stored, owners, .. } =
-                joined.get(&home).cloned().unwrap_or_default();
+        let mut may_load = !self.is_partial;
+        for (home, Arrival { stored, mut links, states, done }) in arrivals {
+            let Home { handled: mut stored, owners, .. } = stored;
             let mut owned = HashMap::<_, Vec<_>>::new();
             for (queue, link) in owners {
                 owned.entry(link).or_default().push(queue);
@@ -112,19 +100,95 @@ impl Homes {
                 let link = links.restore(state, stored, owned.unwrap_or_default(), &mut may_load);
                 restored.extend(link.await);
             }
-            records
-                .extend(stored.into_keys().map(|it| home_record(home, HomeChange::Unlinked(it))));
-            resumed.push((done, (links, restored)));
+            let unlinked = stored.into_keys().map(|it| home_record(home, HomeChange::Unlinked(it)));
+            self.records.extend(unlinked);
+            self.homes.push((done, (links, restored)));
+            self.has_any = true;
         }
-        if has_absent || !may_load {
-            records.push(Record::CutShort { below: self.shard().lock().engine.next_seq() });
+        self.is_partial = !may_load;
+    }
+
+    fn accept(&mut self) {
+        for (done, result) in self.homes.drain(..) {
+            drop(done.send(result));
         }
+    }
+}
+
+impl Homes {
+    /// Prepares to accept streams. The broker delivers nothing until [`Self::resume`] has returned.
+    pub(crate) fn new(broker: Broker, timers: Timers) -> Arc<Self> {
+        let absent = broker.shard().lock().engine.homes().clone();
+        let (arrivals, joining, lines, news) = Default::default();
+        let waiting = Mutex::new(Waiting { absent, arrivals, joining });
+        Arc::new(Self { broker, timers, lines, waiting, news })
+    }
+
+    fn shard(&self) -> &Shard {
+        self.broker.shard()
+    }
+
+    /// Waits for the homes of earlier terms, restores their sessions, and ends those that do not
+    /// come.
+    pub(crate) async fn resume(&self, silence: Silence<'_>) {
+        if self.shard().phase() != Phase::Resuming {
+            return;
+        }
+        let (start, mut restored) = (Instant::now(), Restored::default());
+        while let Some(shortest) = self.shortest_silence(start.elapsed(), silence) {
+            // The homes that are on their way are restored together, so that they can be compared.
+            if shortest >= self.timers.ping_interval() && !self.waiting.lock().arrivals.is_empty() {
+                let arrivals = std::mem::take(&mut self.waiting.lock().arrivals);
+                restored.add(arrivals).await;
+                self.commit_restored(&mut restored, |_| {}).await;
+                restored.accept();
+            }
+            let _ = timeout(10 * POLL, self.news.notified()).await;
+        }
+        let (absent, arrivals) = {
+            let Waiting { absent, arrivals, .. } = &mut *self.waiting.lock();
+            (std::mem::take(absent), std::mem::take(arrivals))
+        };
+        restored.records.extend(absent.keys().map(|id| home_record(*id, HomeChange::Ended)));
+        restored.add(arrivals).await;
+        if !absent.is_empty() || restored.is_partial {
+            let below = self.shard().lock().engine.next_seq();
+            restored.records.push(Record::CutShort { below });
+        }
+        let has_any = restored.has_any;
+        self.commit_restored(&mut restored, |engine| _ = engine.end_abandoned_queues(has_any))
+            .await;
+        let now_ms = self.shard().clock.now_ms();
+        let _ = self.shard().update(|state| {
+            // The previous leader may have confirmed a purge without logging its removals.
+            while state.engine.work(now_ms, &mut state.effects) {}
+            state.is_resuming = false;
+        });
+        self.shard().enter(Phase::Serving);
+        restored.accept();
+    }
+
+    /// Returns the shortest silence among the absent homes that may still come, if there are any.
+    fn shortest_silence(&self, waited: Duration, silence: Silence<'_>) -> Option<Duration> {
+        let nodes: Vec<_> = {
+            let Waiting { absent, joining, .. } = &*self.waiting.lock();
+            absent.values().map(|it| it.node).filter(|it| !joining.contains(it)).collect()
+        };
+        // This node may have been the one that was cut off, so every other gets a moment.
+        let may_come =
+            |it: &Duration| *it < self.timers.silence() || waited < self.timers.ping_interval();
+        nodes.into_iter().filter_map(silence).map(|it| it.max(waited)).filter(may_come).min()
+    }
+
+    /// Commits the records of restored homes, and then the changes of the engine. No new message
+    /// may enter an abandoned queue, or follow a binding that has been revoked.
+    async fn commit_restored(&self, restored: &mut Restored, change: impl FnOnce(&mut Engine)) {
+        let records = std::mem::take(&mut restored.records);
         if !records.is_empty() {
             let _ = self.commit(&records).await;
         }
-        // No new message may enter an abandoned queue, or follow a binding that has been revoked.
         let has_changes = self.shard().update(|state| {
-            state.engine.end_abandoned_queues(!resumed.is_empty());
+            change(&mut state.engine);
             let has_changes = state.engine.has_settles();
             self.shard().flush_settles(state);
             has_changes
@@ -132,16 +196,11 @@ impl Homes {
         if has_changes == Ok(true) {
             let _ = self.commit(&[]).await;
         }
-        self.shard().enter(Phase::Serving);
-        let now_ms = self.shard().clock.now_ms();
-        let _ = self.shard().update(|state| {
-            // The previous leader may have confirmed a purge without logging its removals.
-            while state.engine.work(now_ms, &mut state.effects) {}
-            state.is_resuming = false;
-        });
-        for (done, result) in resumed {
-            drop(done.send(result));
-        }
+    }
+
+    /// Keeps ending the homes whose connections have been broken for too long.
+    pub(crate) async fn end_lost(&self, silence: Silence<'_>) {
+        self.lines.end_lost(self.timers, silence).await;
     }
 
     async fn commit(&self, records: &[Record<'_>]) -> Result<(), Refusal> {
@@ -155,29 +214,49 @@ impl Homes {
         Ok(())
     }
 
-    /// Serves one stream from a home, and returns its end of the connection.
+    /// Serves one connection from a home, and returns its end of it.
     pub fn accept(self: &Arc<Self>) -> Tunnel {
         let ((requests, incoming), (outgoing, responses)) =
             (mpsc::channel(super::CHUNKS), mpsc::channel(super::CHUNKS));
-        let (this, writer) = (Arc::clone(self), Arc::<Writer>::default());
-        let mut phase = self.shard().phase.subscribe();
-        let sender = Arc::clone(&writer);
-        tasks::spawn_on(self.broker.runtime(), async move { sender.run(outgoing).await });
-        tasks::spawn_on(self.broker.runtime(), async move {
-            let serve = AssertUnwindSafe(this.serve(Reader::new(incoming), &writer));
-            tokio::select! {
-                _ = serve.catch_unwind() => {}
-                () = async { drop(phase.wait_for(|it| *it == Phase::Ended).await) } => {}
-            }
-            writer.close();
-        });
+        let (this, connection) = (Arc::clone(self), Connection::new(outgoing, incoming));
+        tasks::spawn_on(self.broker.runtime(), async move { this.serve(connection).await });
         Tunnel { requests, responses }
     }
 
-    async fn serve(&self, mut reader: Reader, writer: &Arc<Writer>) -> Option<()> {
-        let mut frames: Bytes = reader.next().await?;
-        let (_, open) = frame::take(&mut frames).filter(|(kind, _)| *kind == stream::OPEN)?;
-        let open = decode(&open)?;
+    async fn serve(self: Arc<Self>, mut connection: Connection) -> Option<()> {
+        let mut phase = self.shard().phase.subscribe();
+        let mut ended = std::pin::pin!(async {
+            drop(phase.wait_for(|it| *it == Phase::Ended).await);
+        });
+        let first = tokio::select! {
+            biased;
+            () = ended.as_mut() => None,
+            first = connection.read_first() => first,
+        };
+        let open: Open = decode(&first.filter(|(kind, _)| *kind == stream::OPEN)?.1)?;
+        if open.received.is_some() {
+            self.lines.reconnect(&open, connection).await;
+            return Some(());
+        }
+        let (line, (sender, frames)) =
+            (Line::of_leader(open.stream > 0), mpsc::unbounded_channel());
+        let writer = Arc::clone(&line.writer);
+        let carry = self.lines.carry(&open, line, connection, sender)?;
+        // The last frames must not keep the broker from closing.
+        let serve = async move {
+            let serve = AssertUnwindSafe(self.serve_home(open, &writer, frames));
+            tokio::select! {
+                biased;
+                () = ended => {}
+                _ = serve.catch_unwind() => {}
+            }
+            line::close(&writer);
+        };
+        tokio::join!(carry, serve);
+        Some(())
+    }
+
+    async fn serve_home(&self, open: Open, writer: &Arc<Writer>, frames: Frames) -> Option<()> {
         let links = Links::new(self.broker.clone(), &open, Arc::clone(writer));
         let Open { home, node, links: states, .. } = open;
         let admitted = match states {
@@ -189,10 +268,13 @@ impl Homes {
             Ok(admitted) => admitted,
             Err(verdict) => return verdict.map(tell),
         };
-        links.run(restored, frames, reader).await;
+        links.run(restored, frames).await;
         // This precedes the deletion of its queues, so that it cannot resume without them.
-        let is_ended = self.shard().phase() == Phase::Serving
-            && links.during(self.commit(&[home_record(home, HomeChange::Ended)])).await.is_ok();
+        let end = async {
+            self.shard().resumed().await == Phase::Serving
+                && self.commit(&[home_record(home, HomeChange::Ended)]).await.is_ok()
+        };
+        let is_ended = links.during(end).await;
         links.close().await;
         is_ended.then(|| tell(stream::ENDED))
     }
@@ -205,13 +287,16 @@ impl Homes {
         links: Links,
         states: Vec<LinkState>,
     ) -> Result<(Links, Vec<Attached>), Option<u8>> {
-        let is_known =
-            self.shard().lock().engine.homes().get(&home).is_some_and(|it| it.node == node);
         let (done, restored) = oneshot::channel();
-        match self.waiting.lock().as_mut().filter(|_| is_known) {
-            Some(waiting) => drop(waiting.arrivals.insert(home, Arrival { links, states, done })),
-            None if self.shard().phase() > Phase::Serving && is_known => return Err(None),
-            None => return Err(Some(stream::ENDED)),
+        {
+            let Waiting { absent, arrivals, .. } = &mut *self.waiting.lock();
+            let stored = absent.remove(&home).or_else(|| Some(arrivals.remove(&home)?.stored));
+            let Some(stored) = stored.filter(|it| it.node == node) else {
+                let is_known = self.shard().lock().engine.homes().contains_key(&home);
+                let may_resume_later = is_known && self.shard().phase() > Phase::Serving;
+                return Err(Some(stream::ENDED).filter(|_| !may_resume_later));
+            };
+            arrivals.insert(home, Arrival { stored, links, states, done });
         }
         self.news.notify_one();
         restored.await.map_err(|_| None)
@@ -219,16 +304,9 @@ impl Homes {
 
     /// Commits a new home. The error is as for [`Self::wait_for_resume`].
     async fn join(&self, home: u64, node: u64) -> Result<(), Option<u8>> {
-        let shard = self.shard();
-        let check = shard.pushes.format_check.get();
-        let is_in_use = shard.lock().engine.has_home_format();
-        if !is_in_use && check.is_some_and(|check| check(HOME_FORMAT).is_err()) {
-            return Err(Some(stream::UNSUPPORTED));
-        }
-        self.waiting.lock().as_mut().map(|it| it.joining.insert(node));
+        self.waiting.lock().joining.insert(node);
         self.news.notify_one();
-        drop(shard.phase.subscribe().wait_for(|it| *it >= Phase::Serving).await);
-        if shard.phase() != Phase::Serving {
+        if self.shard().resumed().await != Phase::Serving {
             return Err(None);
         }
         self.commit(&[home_record(home, HomeChange::Joined(node))]).await.map_err(|_| None)

@@ -1,13 +1,15 @@
 //! Serves links: runs the requests of a session elsewhere on a session of this shard.
 //!
 //! The link of another shard has a connection of its own. The links of a home share one stream
-//! (`stream.rs`), and continue at the next leader (`homes.rs`). `server.rs` runs either type.
+//! (`stream.rs`), which outlasts its connections (`lines.rs`), and they resume at the next leader
+//! (`homes.rs`). `server.rs` runs either type.
 
 #[cfg(test)]
 mod fixtures;
 mod homes;
 #[cfg(feature = "testing")]
 pub(crate) mod interruption;
+mod lines;
 mod outlet;
 mod registry;
 mod requests;

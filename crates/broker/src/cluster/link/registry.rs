@@ -8,6 +8,7 @@ use crate::persistent::link_end::LinkEnd;
 use crate::session::Session;
 use crate::session::call::{Call, Repeat};
 use crate::session::local::ShardSession;
+use crate::session::router::consume_calls::{BeginDeliveries, Configure};
 use courant_engine::Refusal;
 use serde::Deserialize;
 
@@ -26,6 +27,11 @@ pub(super) fn serve<'a>(
     #[cfg(feature = "testing")]
     let served = super::interruption::interruptible(name, shard, served);
     Some(served)
+}
+
+/// Returns false for the calls that a new publisher needs, and that no other session can affect.
+pub(super) fn needs_all_homes(name: &str) -> bool {
+    ![Configure::NAME, BeginDeliveries::NAME].contains(&name)
 }
 
 macro_rules! registry {

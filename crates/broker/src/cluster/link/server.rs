@@ -164,6 +164,8 @@ impl Server {
                 request::KEEP_LEASES => self.end.session.local().keep_leases_here(),
                 request::EXEMPT => self.end.session.exempt_from_limits(),
                 request::END => {
+                    // A home that has yet to resume may use the same auto-delete queues.
+                    self.end.session.local().shard.resumed().await;
                     let endings =
                         [Ending::Close, Ending::CloseLost, Ending::Leave, Ending::Interrupted];
                     return endings.get(usize::from(Fields(&frame).u8()?)).copied();
@@ -244,6 +246,9 @@ impl Server {
         let (id, name) = (fields.u64()?, fields.text()?);
         // The call may wait, and must not hold back earlier replies meanwhile.
         self.end.session.outbox().flush_news();
+        if registry::needs_all_homes(name) {
+            self.end.session.local().shard.resumed().await;
+        }
         let reply = match registry::serve(&mut self.end, name, fields.0) {
             Some(served) => tokio::select! {
                 biased;

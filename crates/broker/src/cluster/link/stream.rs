@@ -6,7 +6,7 @@ use super::outlet::{LinkOutlet, Window, put_closed, report_queue_use};
 use super::requests::Requests;
 use super::server::Server;
 use crate::broker::Broker;
-use crate::delivery::link::frame::{self, Fields, Reader, Writer, request, stream};
+use crate::delivery::link::frame::{Fields, Reader, Writer, request, stream};
 use crate::delivery::link::journal::LinkState;
 use crate::delivery::link::stream::{Open, TransientQueues};
 use crate::delivery::link::{Hello, decode};
@@ -30,6 +30,9 @@ use tokio::time::{Instant, interval, interval_at};
 const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 /// How often a home learns which connections have lost their last exclusive queue.
 const QUEUE_USE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The type and the contents of each frame from a home.
+pub(super) type Frames = mpsc::UnboundedReceiver<(u8, Bytes)>;
 
 /// The links of one home.
 pub(super) struct Links {
@@ -119,14 +122,13 @@ impl Links {
         Some(link)
     }
 
-    /// Accepts the home, and serves it until it or the term ends. `frames` have already been read.
-    pub(super) async fn run(&mut self, restored: Vec<Attached>, frames: Bytes, mut reader: Reader) {
+    /// Accepts the home, and serves it until it or the term ends.
+    pub(super) async fn run(&mut self, restored: Vec<Attached>, mut frames: Frames) {
         self.send_time();
         self.writer.frame(stream::ACCEPTED, |_| {});
         for link in restored {
             self.start(link);
         }
-        self.pass_on(frames);
         let mut phase = self.broker.shard().phase.subscribe();
         let mut ended = std::pin::pin!(async {
             drop(phase.wait_for(|it| *it > Phase::Serving).await);
@@ -150,10 +152,11 @@ impl Links {
                     self.requests.remove(&id);
                     self.sessions.remove(&id);
                 }
-                frames = reader.next() => match frames {
-                    Some(frames) => self.pass_on(frames),
-                    None => break,
-                },
+                next = frames.recv() => {
+                    let Some(next) = next else { break };
+                    let more = std::iter::from_fn(|| frames.try_recv().ok());
+                    std::iter::once(next).chain(more).for_each(|it| self.pass_on(it.0, &it.1));
+                }
             }
         }
     }
@@ -192,23 +195,21 @@ impl Links {
     }
 
     /// Passes requests to their links. A `Hello` opens a new one.
-    fn pass_on(&mut self, mut frames: Bytes) {
-        while let Some((kind, contents)) = frame::take(&mut frames) {
-            if kind == stream::LOSSES {
-                let totals: Vec<_> = decode(&contents).unwrap_or_default();
-                for total in &totals {
-                    self.broker.shard().losses.add_total(total);
-                }
+    fn pass_on(&mut self, kind: u8, contents: &Bytes) {
+        if kind == stream::LOSSES {
+            let totals: Vec<_> = decode(contents).unwrap_or_default();
+            for total in &totals {
+                self.broker.shard().losses.add_total(total);
             }
-            let mut fields = Fields(&contents);
-            let Some(id) = fields.u64().filter(|_| kind == stream::LINK) else { continue };
-            if let Some(requests) = self.requests.get(&id) {
-                let _ = requests.try_send(contents.slice_ref(fields.0));
-            } else if let Some((request::HELLO, hello)) = fields.frame()
-                && let Some(link) = decode(hello).and_then(|hello| self.attach(id, &hello))
-            {
-                self.start(link);
-            }
+        }
+        let mut fields = Fields(contents);
+        let Some(id) = fields.u64().filter(|_| kind == stream::LINK) else { return };
+        if let Some(requests) = self.requests.get(&id) {
+            let _ = requests.try_send(contents.slice_ref(fields.0));
+        } else if let Some((request::HELLO, hello)) = fields.frame()
+            && let Some(link) = decode(hello).and_then(|hello| self.attach(id, &hello))
+        {
+            self.start(link);
         }
     }
 }

@@ -4,6 +4,7 @@
 use super::hello::Hello;
 use super::{Link, arguments};
 use crate::delivery::partition::Partition;
+use crate::delivery::timers::Timers;
 use crate::error::Refused;
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
@@ -17,10 +18,6 @@ use tokio::time::{Duration, Instant};
 
 /// The longest wait for one shard's part of a merged result.
 const GATHER_TIME_MAX: Duration = Duration::from_secs(3);
-/// How long a call is repeated while leaders change.
-const REPEAT_TIME_MAX: Duration = Duration::from_secs(15);
-/// An attempt that fails this late has timed out. Its error is that of a leader change too.
-const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(10);
 /// The pause between two attempts.
 const REPEAT_PAUSE: Duration = Duration::from_millis(20);
 
@@ -68,18 +65,21 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Reply for Result<T, Refus
 pub(crate) struct Repeats {
     first: Instant,
     last: Instant,
+    timers: Timers,
 }
 
 impl Repeats {
-    pub(crate) fn start() -> Self {
-        Self { first: Instant::now(), last: Instant::now() }
+    pub(crate) fn start(timers: Timers) -> Self {
+        Self { first: Instant::now(), last: Instant::now(), timers }
     }
 
     /// Pauses before the next attempt, or returns false if it is too late for one.
     pub(crate) async fn try_again(&mut self) -> bool {
         tokio::time::sleep(REPEAT_PAUSE).await;
         let attempt = std::mem::replace(&mut self.last, Instant::now());
-        attempt.elapsed() < ATTEMPT_TIME_MAX && self.first.elapsed() < REPEAT_TIME_MAX
+        // An attempt that has timed out also fails with the error of a leader change.
+        let patience = self.timers.patience();
+        attempt.elapsed() < patience && self.first.elapsed() < patience + self.timers.election()
     }
 }
 
@@ -155,7 +155,7 @@ impl Partition {
         namespace: &str,
         request: Request<R>,
     ) -> Result<R, Refusal> {
-        let mut repeats = Repeats::start();
+        let mut repeats = Repeats::start(self.shards.timers());
         loop {
             match self.call(shard, namespace, request.clone()).await {
                 Err(Refusal::LeaderChanged) => {}

@@ -5,11 +5,12 @@ pub(crate) use courant_storage::Fields;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use parking_lot::Mutex;
+use std::collections::VecDeque;
 use tokio::sync::{Notify, mpsc};
 
 const HEADER_BYTES: usize = 5;
 /// The largest chunk. A larger frame spans several.
-const CHUNK_BYTES_MAX: usize = 1 << 20;
+pub(super) const CHUNK_BYTES_MAX: usize = 1 << 20;
 /// The most unsent bytes, which is above the largest transaction. A link with more is broken.
 const UNSENT_BYTES_MAX: usize = 256 << 20;
 /// The received bytes after which the home reports its progress with [`request::WINDOW`].
@@ -56,7 +57,7 @@ pub(crate) mod barrier {
 
 /// The types of the frames on a stream that carries all links of a node's home.
 pub(crate) mod stream {
-    /// From the home: an `Open`.
+    /// From the home: an `Open`. It precedes the bytes that the ends count.
     pub(crate) const OPEN: u8 = 1;
     /// In both directions: the ID of a link (u64), and whole frames of that link.
     pub(crate) const LINK: u8 = 2;
@@ -64,14 +65,21 @@ pub(crate) mod stream {
     pub(crate) const UNLINKED: u8 = 3;
     /// The home has joined or resumed.
     pub(crate) const ACCEPTED: u8 = 4;
-    /// The home has been ended, and must join again.
+    /// The home has been ended, and must join again. As the reply to an `Open` that continues a
+    /// stream, it means only that this term does not have that stream.
     pub(crate) const ENDED: u8 = 5;
-    /// A node of the cluster lacks the storage format of homes.
+    /// From release 0.4.0: the leader does not know yet whether all nodes can store homes.
     pub(crate) const UNSUPPORTED: u8 = 6;
     /// The leader's engine time in milliseconds (u64), which deadlines refer to.
     pub(crate) const CLOCK: u8 = 7;
     /// From the home: a list of `SentTotal`, for the leader's metrics.
     pub(crate) const LOSSES: u8 = 8;
+    /// In both directions: the number of bytes (u64) that this end has received.
+    pub(crate) const RECEIVED: u8 = 9;
+    /// The same number, as the reply to an `Open` that continues a stream. It is not counted.
+    pub(crate) const CONTINUED: u8 = 10;
+    /// In both directions: the last frame, which tells the end of a stream from a break.
+    pub(crate) const CLOSED: u8 = 11;
 
     /// Sends frames of a link. The other end gets all of them or none.
     pub(crate) fn send(writer: &super::Writer, link: u64, frames: &[u8]) {
@@ -154,9 +162,55 @@ struct Unsent {
     /// The size of the previous chunk, which predicts that of the next one.
     last_bytes: usize,
     is_closed: bool,
+    /// Set while the bytes may have to be sent again on another connection.
+    kept: Option<Kept>,
+}
+
+/// The sent bytes that the other end has not reported.
+#[derive(Debug, Default)]
+struct Kept {
+    chunks: VecDeque<Bytes>,
+    /// The number of bytes before them.
+    start: u64,
 }
 
 impl Writer {
+    /// Returns a writer that keeps the bytes that it sends.
+    pub(crate) fn keeping() -> Self {
+        let unsent = Unsent { kept: Some(Kept::default()), ..Unsent::default() };
+        Self { unsent: Mutex::new(unsent), ready: Notify::new() }
+    }
+
+    pub(crate) fn is_keeping(&self) -> bool {
+        self.unsent.lock().kept.is_some()
+    }
+
+    pub(crate) fn stop_keeping(&self) {
+        self.unsent.lock().kept = None;
+    }
+
+    /// Drops the kept bytes among the first `received`.
+    pub(crate) fn confirm(&self, received: u64) {
+        let Some(Kept { chunks, start }) = &mut self.unsent.lock().kept else { return };
+        while let Some(first) = chunks.front_mut().filter(|_| *start < received) {
+            let count = usize::try_from(received - *start).unwrap_or(usize::MAX).min(first.len());
+            first.advance(count);
+            *start += count as u64;
+            chunks.pop_front_if(|it| it.is_empty());
+        }
+    }
+
+    /// Makes the next [`Self::run`] start after the first `received` bytes. Returns false if the
+    /// writer no longer has the rest.
+    pub(crate) fn rewind(&self, received: u64) -> bool {
+        self.confirm(received);
+        let Unsent { bytes, kept, .. } = &mut *self.unsent.lock();
+        let Some(kept) = kept.as_mut().filter(|it| it.start == received) else { return false };
+        let later = Bytes::from(std::mem::take(bytes));
+        kept.chunks.drain(..).chain([later]).for_each(|it| bytes.extend_from_slice(&it));
+        true
+    }
+
     /// Adds a frame.
     pub(crate) fn frame(&self, kind: u8, write: impl FnOnce(&mut Vec<u8>)) {
         self.append(|out| put(out, kind, write));
@@ -187,18 +241,32 @@ impl Writer {
         self.ready.notify_one();
     }
 
+    /// Waits for [`Self::close`]. Do not call it during [`Self::run`].
+    pub(crate) async fn closed(&self) {
+        while !self.unsent.lock().is_closed {
+            self.ready.notified().await;
+        }
+    }
+
     /// Sends the frames until either side closes.
     pub(crate) async fn run(&self, chunks: mpsc::Sender<Bytes>) {
         loop {
             let (mut bytes, is_closed) = {
                 let mut unsent = self.unsent.lock();
                 unsent.last_bytes = unsent.bytes.len().min(CHUNK_BYTES_MAX);
-                (Bytes::from(std::mem::take(&mut unsent.bytes)), unsent.is_closed)
+                let bytes = Bytes::from(std::mem::take(&mut unsent.bytes));
+                if let Some(kept) = unsent.kept.as_mut().filter(|_| !bytes.is_empty()) {
+                    kept.chunks.push_back(bytes.clone());
+                }
+                (bytes, unsent.is_closed)
             };
             while !bytes.is_empty() {
                 let chunk = bytes.split_to(chunk_bytes(&bytes));
                 if chunks.send(chunk).await.is_err() {
-                    return self.close();
+                    if !self.is_keeping() {
+                        self.close();
+                    }
+                    return;
                 }
             }
             if is_closed {

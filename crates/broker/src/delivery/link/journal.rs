@@ -122,6 +122,8 @@ pub(super) struct Journal {
     delivered: u64,
     requests: VecDeque<Unretired>,
     seen_up_to: u64,
+    /// While the stream's connection is broken, the last request that can have left this node.
+    pub(super) broken_after: Option<u64>,
     /// Whether the leader has answered every request that it has started, and has stopped.
     is_paused: bool,
     /// The ID in the current leader's last [`event::BLOCKED`].
@@ -179,6 +181,11 @@ impl Journal {
             _ => true,
         });
         self.requests = requests;
+    }
+
+    /// Returns true if requests can reach a leader at the moment.
+    pub(super) fn is_connected(&self) -> bool {
+        self.stream.is_some() && self.broken_after.is_none()
     }
 
     pub(super) fn has_requests(&self) -> bool {
@@ -370,6 +377,7 @@ impl Journal {
 
     /// Notes that the stream has ended after the request `last_id`.
     pub(super) fn detach(&mut self, last_id: u64) {
+        let last_id = self.broken_after.take().unwrap_or(last_id);
         self.blocked = 0;
         if self.stream.take().is_some() && !std::mem::take(&mut self.is_paused) {
             self.seen_up_to = last_id;

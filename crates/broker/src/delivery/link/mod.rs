@@ -9,6 +9,7 @@
 //! - `call.rs` sends calls, and `arguments.rs` encodes them.
 //! - `events.rs` passes deliveries and notifications on to the client's outbox.
 //! - `stream.rs` carries the links of a node's home, and `journal.rs` has the state of each.
+//! - `line.rs` continues such a stream after a break.
 
 pub(crate) mod arguments;
 mod call;
@@ -16,6 +17,7 @@ mod events;
 pub(crate) mod frame;
 mod hello;
 pub(crate) mod journal;
+pub(crate) mod line;
 #[cfg(test)]
 pub(crate) mod sample;
 #[cfg(test)]
@@ -370,7 +372,7 @@ impl Shared {
 
     fn is_dormant(&self) -> bool {
         // Shard 0 holds the connection itself.
-        self.shard > 0 && self.with_journal(|it| it.stream.is_none() && it.is_idle()) == Some(true)
+        self.shard > 0 && self.with_journal(|it| !it.is_connected() && it.is_idle()) == Some(true)
     }
 
     /// Sends a request, and returns its ID. `write` gets that ID too.

@@ -1,12 +1,14 @@
 //! The stream from a home to the leader of a shard, which carries the links of all its sessions.
 //!
-//! When the stream ends, the home opens one to the next leader, and sends it the state of every
-//! link and the unanswered requests. A home resumes completely or ends. The stored outcomes of an
-//! ended home are gone, so it closes its links instead, and joins again under a new ID. Only
-//! dormant links stay, because they have nothing to lose. They start over at the next leader.
+//! A stream lasts for a term, and *continues* on a new connection after a break. When it ends, the
+//! home *resumes* at the next leader: it sends the state of every link and the unanswered requests.
+//! A home resumes completely or ends. The stored outcomes of an ended home are gone, so it closes
+//! its links instead, and joins again under a new ID. Only dormant links stay, because they have
+//! nothing to lose. They start over at the next leader.
 
-use super::frame::{self, Fields, Reader, Writer, stream};
+use super::frame::{Fields, Reader, Writer, stream};
 use super::journal::{Journal, LinkState};
+use super::line::{self, Connection, Line};
 use super::{Hello, Link, Shared, encode, events};
 use crate::delivery::outbox::Outbox;
 use crate::delivery::partition::{Partition, Tunnel};
@@ -24,13 +26,11 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How long connections stay open without a leader.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 /// The shortest time between two reports of denials and drops.
 const REPORT_INTERVAL: Duration = Duration::from_millis(10);
 /// The pause between two streams.
 const RETRY: Duration = Duration::from_millis(5);
-/// The same while the cluster has a node that does not support homes.
+/// The same after [`stream::UNSUPPORTED`].
 const UNSUPPORTED_RETRY: Duration = Duration::from_secs(1);
 
 /// Where the transient queues of a home's clients are kept.
@@ -43,7 +43,7 @@ pub enum TransientQueues {
     Memory,
 }
 
-/// The first frame of a stream.
+/// The first frame of a connection.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Open {
     pub(crate) home: u64,
@@ -51,6 +51,12 @@ pub(crate) struct Open {
     pub(crate) transient_queues: TransientQueues,
     /// `None` if the home is joining.
     pub(crate) links: Option<Vec<LinkState>>,
+    /// The number of the stream among those of its node, from 1. Release 0.4.0 sends none.
+    #[serde(default)]
+    pub(crate) stream: u64,
+    /// Set to continue that stream, of which the home has received this many bytes.
+    #[serde(default)]
+    pub(crate) received: Option<u64>,
 }
 
 /// Whether a home can take new connections.
@@ -59,7 +65,7 @@ pub(crate) enum Status {
     /// It has no leader at the moment.
     Waiting,
     Connected,
-    /// A node of the cluster runs an earlier release.
+    /// The leader runs release 0.4.0, and has not heard from all nodes.
     Unsupported,
     Closed,
 }
@@ -87,7 +93,7 @@ struct State {
     last_link: u64,
     links: BTreeMap<u64, Entry>,
     /// Set while new links can open at once.
-    connection: Option<Connection>,
+    current: Option<Current>,
     is_closing: bool,
 }
 
@@ -97,11 +103,22 @@ struct Entry {
     events: Option<mpsc::Sender<Bytes>>,
 }
 
+/// The stream to the current leader.
 #[derive(Clone)]
-struct Connection {
+struct Current {
     writer: Arc<Writer>,
     /// Each link's task holds a clone until it has handled all events.
     running: mpsc::Sender<()>,
+}
+
+/// What a home remembers from one stream to the next.
+struct Progress {
+    /// The ID of the home, once a leader has accepted it.
+    home: Option<u64>,
+    /// The number of the latest stream.
+    stream: u64,
+    /// The end of the wait for a leader.
+    deadline: Instant,
 }
 
 impl Stream {
@@ -136,8 +153,8 @@ impl Stream {
             own.journal = Some(Box::new(Journal::new(id, Hello { beside, ..hello })));
         }
         let mut entry = Entry { link: Arc::clone(&link), events: None };
-        if let Some(connection) = &state.connection {
-            self.attach(id, &mut entry, connection, false);
+        if let Some(current) = &state.current {
+            self.attach(id, &mut entry, current, false);
         }
         state.links.insert(id, entry);
         Link(link)
@@ -163,27 +180,23 @@ impl Stream {
 
     async fn run(self: Arc<Self>) {
         self.partition.layout.wait_for(self.shard).await;
-        let (mut home, mut deadline) = (None, Instant::now() + PATIENCE);
-        while home.is_some() || !self.state.lock().is_closing {
+        let mut progress = Progress { home: None, stream: 0, deadline: self.next_deadline() };
+        while progress.home.is_some() || !self.state.lock().is_closing {
             let shards = &self.partition.shards;
-            let last = match timeout_at(deadline, shards.connect_home(self.shard)).await {
-                Ok(Ok(tunnel)) => self.converse(tunnel, &mut home).await,
+            let last = match timeout_at(progress.deadline, shards.connect_home(self.shard)).await {
+                Ok(Ok(tunnel)) => self.converse(tunnel, &mut progress).await,
                 Ok(Err(refused)) if refused.refusal == Refusal::NotSupported => {
                     Some(stream::UNSUPPORTED)
                 }
                 Ok(Err(_)) => None,
                 Err(_) => {
-                    self.end(&mut home, &shards.no_leader(self.shard).sentence);
-                    deadline = Instant::now() + PATIENCE;
+                    self.end(&mut progress, &shards.no_leader(self.shard).sentence);
                     continue;
                 }
             };
-            if last.is_some() {
-                deadline = Instant::now() + PATIENCE;
-            }
             if matches!(last, Some(stream::ENDED | stream::UNSUPPORTED)) {
                 let cause = "this node has lost contact with the leader for too long; reconnect";
-                self.end(&mut home, cause);
+                self.end(&mut progress, cause);
             }
             let is_supported = last != Some(stream::UNSUPPORTED);
             self.status.send_replace(if is_supported {
@@ -196,9 +209,13 @@ impl Stream {
         self.status.send_replace(Status::Closed);
     }
 
+    fn next_deadline(&self) -> Instant {
+        Instant::now() + self.partition.shards.timers().patience()
+    }
+
     /// Closes the connections that wait for the shard or hold something on it.
-    fn end(&self, home: &mut Option<u64>, sentence: &str) {
-        *home = None;
+    fn end(&self, progress: &mut Progress, sentence: &str) {
+        (progress.home, progress.deadline) = (None, self.next_deadline());
         let is_lost =
             |_: &_, it: &mut Entry| !it.link.is_dormant() || it.link.state.lock().is_ended;
         let links: Vec<_> = self.state.lock().links.extract_if(.., is_lost).collect();
@@ -215,51 +232,115 @@ impl Stream {
     }
 
     /// Uses one stream until it ends. Returns the last verdict of the leader, if it has sent any.
-    async fn converse(self: &Arc<Self>, tunnel: Tunnel, home: &mut Option<u64>) -> Option<u8> {
-        let (running, mut stopped) = mpsc::channel(1);
-        let connection = Connection { writer: Arc::default(), running };
-        let id = home.unwrap_or_else(|| RandomState::new().hash_one(0));
-        self.begin(&connection, id, home.is_some());
-        let (mut reader, mut verdict) = (Reader::new(tunnel.responses), None);
-        let read = async {
-            while let Some(mut frames) = reader.next().await {
-                while let Some((kind, contents)) = frame::take(&mut frames) {
-                    match kind {
-                        stream::LINK | stream::UNLINKED => self.pass_on(kind, &contents),
-                        stream::CLOCK => {
-                            if let Some((it, ms)) =
-                                self.reports.as_ref().zip(Fields(&contents).u64())
-                            {
-                                (it.adopt_time)(ms);
-                            }
-                        }
-                        stream::ACCEPTED => {
-                            (*home, verdict) = (Some(id), Some(kind));
-                            self.attach_all(&mut self.state.lock(), &connection, false);
-                            self.status.send_replace(Status::Connected);
-                        }
-                        stream::ENDED | stream::UNSUPPORTED => verdict = Some(kind),
-                        _ => {}
-                    }
-                }
-            }
-        };
-        let write = async {
-            tokio::join!(connection.writer.run(tunnel.requests), self.report(&connection.writer));
-        };
-        tokio::select! { biased; () = write => {}, () = read => {} }
-        if *self.status.borrow() == Status::Connected {
-            self.status.send_replace(Status::Waiting);
+    async fn converse(self: &Arc<Self>, tunnel: Tunnel, progress: &mut Progress) -> Option<u8> {
+        let (line, (running, mut stopped)) = (Line::of_home(), mpsc::channel(1));
+        let current = Current { writer: Arc::clone(&line.writer), running };
+        progress.stream += 1;
+        let mut verdict = None;
+        tokio::select! {
+            biased;
+            () = self.carry(line, tunnel, &current, (progress, &mut verdict)) => {}
+            () = self.report(&current.writer) => {}
         }
-        {
-            let mut state = self.state.lock();
-            state.connection = None;
-            state.links.values_mut().for_each(|entry| entry.events = None);
-        }
-        drop(connection);
+        self.state.lock().links.values_mut().for_each(|entry| entry.events = None);
+        drop(current);
         stopped.recv().await;
         self.detach_all();
         verdict
+    }
+
+    /// Opens a stream, and passes on its frames over as many connections as it takes.
+    async fn carry(
+        self: &Arc<Self>,
+        mut line: Line,
+        tunnel: Tunnel,
+        current: &Current,
+        (progress, verdict): (&mut Progress, &mut Option<u8>),
+    ) {
+        let id = progress.home.unwrap_or_else(|| RandomState::new().hash_one(0));
+        let mut connection = Connection::new(tunnel.requests, tunnel.responses);
+        connection.send_first(stream::OPEN, &self.begin(current, id, progress)).await;
+        loop {
+            let Connection { mut reader, frames, chunks } = connection;
+            let mut handle = |kind, contents: Bytes| match kind {
+                stream::LINK | stream::UNLINKED => self.pass_on(kind, &contents),
+                stream::CLOCK => {
+                    if let Some((it, ms)) = self.reports.as_ref().zip(Fields(&contents).u64()) {
+                        (it.adopt_time)(ms);
+                    }
+                }
+                stream::ACCEPTED => {
+                    (progress.home, *verdict) = (Some(id), Some(kind));
+                    self.attach_all(&mut self.state.lock(), current, false);
+                    self.status.send_replace(Status::Connected);
+                }
+                stream::ENDED | stream::UNSUPPORTED => *verdict = Some(kind),
+                _ => {}
+            };
+            let write = async {
+                current.writer.run(chunks).await;
+                std::future::pending::<()>().await;
+            };
+            tokio::select! {
+                biased;
+                () = write => {}
+                () = line.read((&mut reader, frames), &mut handle) => {}
+            }
+            drop(reader);
+            let was_open = self.note_break();
+            if verdict.is_some() {
+                progress.deadline = self.next_deadline();
+            }
+            let next = timeout_at(progress.deadline, self.reconnect(&line, progress.stream)).await;
+            let Ok(Some(next)) = next else { return };
+            connection = next;
+            self.note_continued(Some(current).filter(|_| was_open));
+            if *verdict == Some(stream::ACCEPTED) {
+                self.status.send_replace(Status::Connected);
+            }
+        }
+    }
+
+    /// Returns a new connection for a stream, or `None` if that has ended.
+    async fn reconnect(&self, line: &Line, stream: u64) -> Option<Connection> {
+        let (node, transient_queues) = (self.partition.shards.node(), self.transient_queues);
+        // Release 0.4.0 takes this for an unknown home, and also replies with `ENDED`.
+        let (home, links, received) = (0, Some(Vec::new()), Some(line.received));
+        let open = encode(&Open { home, node, transient_queues, links, stream, received })?;
+        while line.can_continue() {
+            if let Ok(tunnel) = self.partition.shards.connect_home(self.shard).await {
+                let mut connection = Connection::new(tunnel.requests, tunnel.responses);
+                connection.send_first(stream::OPEN, &open).await;
+                if let Some((kind, contents)) = connection.read_first().await {
+                    let received = Fields(&contents).u64().filter(|_| kind == stream::CONTINUED)?;
+                    return line.writer.rewind(received).then_some(connection);
+                }
+            }
+            sleep(RETRY).await;
+        }
+        None
+    }
+
+    /// Notes that no further request leaves this node for now. Returns true if links could open.
+    fn note_break(&self) -> bool {
+        if *self.status.borrow() == Status::Connected {
+            self.status.send_replace(Status::Waiting);
+        }
+        let state = &mut *self.state.lock();
+        for entry in state.links.values() {
+            let own = &mut *entry.link.state.lock();
+            own.journal.iter_mut().for_each(|journal| journal.broken_after = Some(own.last_id));
+        }
+        state.current.take().is_some()
+    }
+
+    /// Undoes [`Self::note_break`], and opens the links that have waited if `current` is given.
+    fn note_continued(self: &Arc<Self>, current: Option<&Current>) {
+        let state = &mut *self.state.lock();
+        for entry in state.links.values() {
+            entry.link.with_journal(|journal| journal.broken_after = None);
+        }
+        current.inspect(|current| self.attach_all(state, current, false));
     }
 
     /// Keeps sending the counts of denials and drops.
@@ -275,28 +356,33 @@ impl Stream {
         }
     }
 
-    /// Sends the first frame. A home that resumes also sends its requests.
-    fn begin(self: &Arc<Self>, connection: &Connection, home: u64, is_resuming: bool) {
+    /// Returns the first frame of a stream. A home that resumes also sends its requests.
+    fn begin(self: &Arc<Self>, current: &Current, home: u64, progress: &Progress) -> Vec<u8> {
         let state = &mut *self.state.lock();
         let all = state.links.values().filter_map(|it| it.link.with_journal(|it| it.state()));
-        let (node, links) = (self.partition.shards.node(), is_resuming.then(|| all.collect()));
-        let open = encode(&Open { home, node, transient_queues: self.transient_queues, links })
-            .unwrap_or_default();
-        connection.writer.frame(stream::OPEN, |out| out.extend(open));
-        if is_resuming {
-            self.attach_all(state, connection, true);
+        let open = Open {
+            home,
+            node: self.partition.shards.node(),
+            transient_queues: self.transient_queues,
+            links: progress.home.map(|_| all.collect()),
+            stream: progress.stream,
+            received: None,
+        };
+        if progress.home.is_some() {
+            self.attach_all(state, current, true);
         }
+        encode(&open).unwrap_or_default()
     }
 
-    fn attach_all(self: &Arc<Self>, state: &mut State, connection: &Connection, is_resumed: bool) {
+    fn attach_all(self: &Arc<Self>, state: &mut State, current: &Current, is_resumed: bool) {
         for (id, entry) in state.links.iter_mut().filter(|it| it.1.events.is_none()) {
-            self.attach(*id, entry, connection, is_resumed);
+            self.attach(*id, entry, current, is_resumed);
         }
-        state.connection = Some(connection.clone());
+        state.current = Some(current.clone());
         state.close_if_empty();
     }
 
-    fn attach(self: &Arc<Self>, id: u64, entry: &mut Entry, to: &Connection, is_resumed: bool) {
+    fn attach(self: &Arc<Self>, id: u64, entry: &mut Entry, to: &Current, is_resumed: bool) {
         let (events, reader) = Reader::unbounded();
         entry.events = Some(events);
         entry.link.with_journal(|journal| journal.attach(Arc::clone(&to.writer), is_resumed));
@@ -350,6 +436,6 @@ impl State {
     /// Tells the leader that a closing home has nothing more to send.
     fn close_if_empty(&self) {
         let is_done = self.is_closing && self.links.is_empty();
-        self.connection.as_ref().filter(|_| is_done).inspect(|it| it.writer.close());
+        self.current.as_ref().filter(|_| is_done).inspect(|it| line::close(&it.writer));
     }
 }

@@ -19,7 +19,6 @@ use crate::session::local::batch::{put_messages, read_outcome};
 use crate::session::local::publish::{Backpressure, Outgoing, Published};
 use crate::session::local::publish_mode::PartialDelivery;
 use crate::session::local::way::{Outcome, Share, Wait};
-use crate::shard::routing::WAIT_MAX;
 use courant_engine::partition::ShardSet;
 use courant_engine::{MessageId, Refusal};
 use courant_storage::{Ticket, crc32c_seeded};
@@ -166,7 +165,9 @@ impl Router {
     /// Starts a batch. Returns false, having done nothing, if it concerns no other shard.
     fn begin(&mut self, spread: &mut Spread, batch: &[Outgoing<'_>]) -> bool {
         let Some(ways) = self.find_ways(batch) else {
-            spread.table_deadline.get_or_insert(Instant::now() + WAIT_MAX);
+            spread
+                .table_deadline
+                .get_or_insert(Instant::now() + self.local.shard.timers().patience());
             return true;
         };
         spread.table_deadline = None;

@@ -9,7 +9,6 @@ use crate::platform::tasks;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use crate::shard::Shard;
-use crate::shard::routing::WAIT_MAX;
 use courant_engine::bugs::Bug;
 use courant_engine::{ExchangeId, ExchangePlace, Refusal, Topology};
 use serde::{Deserialize, Serialize};
@@ -57,7 +56,7 @@ impl ShardSession {
     pub(super) async fn await_deletions(&self, version: u64) {
         let versions = version + 1..=self.shard.routes.changes();
         let mut deletions = self.shard.routing.deletions.subscribe();
-        let deadline = Instant::now() + WAIT_MAX;
+        let deadline = Instant::now() + self.shard.timers().patience();
         while Instant::now() < deadline {
             let ended = deletions.wait_for(|all| !all.iter().any(|it| versions.contains(&it.0)));
             let has_ended = timeout(DELETION_CHECK, ended).await.is_ok();

@@ -5,15 +5,15 @@
 //! every copy has it, or has lost its lease.
 
 use crate::access::stored::{PAGE_BYTES_MAX, Update};
-use crate::delivery::link::stream::PATIENCE;
 use crate::delivery::link::{Hello, Link};
 use crate::delivery::partition::Partition;
+use crate::delivery::timers::Timers;
 use crate::platform::tasks;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
-use crate::shard::routing::{Lease, WAIT_MAX};
+use crate::shard::routing::Lease;
 use crate::sharding::topology::auto_delete::{REDECLARE_WINDOW, delete_if_unused};
 use courant_engine::bugs::Bug;
 use courant_engine::partition::{SHARDS_MAX, ShardSet};
@@ -30,9 +30,6 @@ const LEASE: Duration = Duration::from_secs(2);
 pub(super) const POLL_TIME: Duration = Duration::from_millis(500);
 /// The pause after a failed request.
 const RETRY: Duration = Duration::from_millis(20);
-/// The time without a leader after which the homes have closed the connections that need a shard.
-/// They notice the loss within 5 seconds.
-const STOPPED_AFTER: Duration = PATIENCE.saturating_add(Duration::from_secs(5));
 /// The most changes in one report.
 const REPORT_MAX: usize = 1000;
 
@@ -117,13 +114,15 @@ async fn follow(shard: Weak<Shard>, partition: Partition, mut known: Option<u64>
     }
 }
 
-/// Returns the shards that have had no leader for [`STOPPED_AFTER`]. `led` has the last time at
-/// which each had one.
+/// Returns the shards that have had no leader for so long that the homes have noticed it, and have
+/// closed the connections that need them. `led` has the last time at which each had one.
 fn stopped_shards(partition: &Partition, led: &mut [Instant]) -> ShardSet {
     for shard in partition.others().iter().filter(|it| partition.shards.has_leader(*it)) {
         led[usize::from(shard)] = Instant::now();
     }
-    let is_stopped = |it: &u16| led[usize::from(*it)].elapsed() >= STOPPED_AFTER;
+    let timers = partition.shards.timers();
+    let limit = timers.election() + timers.patience();
+    let is_stopped = |it: &u16| led[usize::from(*it)].elapsed() >= limit;
     partition.others().iter().filter(is_stopped).collect()
 }
 
@@ -194,6 +193,11 @@ impl Shard {
         self.partition.get().is_some_and(|it| !it.is_home() || it.count() > 1)
     }
 
+    /// Returns the limits on waiting for other shards.
+    pub(crate) fn timers(&self) -> Timers {
+        self.partition.get().map(|it| it.shards.timers()).unwrap_or_default()
+    }
+
     /// Returns false while the copy of the routing table may be incomplete or outdated.
     pub(crate) fn can_route(&self) -> bool {
         self.routing.lease.borrow().is_some_and(|it| it.is_complete && it.end > Instant::now())
@@ -201,7 +205,8 @@ impl Shard {
 
     /// Waits until [`Self::can_route`] is true.
     pub(crate) async fn await_routing(&self) -> Result<(), Refusal> {
-        let (mut lease, deadline) = (self.routing.lease.subscribe(), Instant::now() + WAIT_MAX);
+        let (mut lease, deadline) =
+            (self.routing.lease.subscribe(), Instant::now() + self.timers().patience());
         while self.has_other_shards() && !self.can_route() {
             _ = timeout_at(deadline, lease.changed()).await.map_err(|_| Refusal::NoLeader)?;
         }
@@ -222,7 +227,7 @@ impl Shard {
         tokio::select! {
             biased;
             Ok(_) = done.wait_for(|it| *it >= wanted) => Ok(()),
-            _ = timeout(WAIT_MAX, phase.wait_for(is_ended)) => Err(Refusal::LeaderChanged),
+            _ = timeout(self.timers().patience(), phase.wait_for(is_ended)) => Err(Refusal::LeaderChanged),
         }
     }
 }
