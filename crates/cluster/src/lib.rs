@@ -29,6 +29,8 @@ mod secret;
 pub use error::{ClusterError, ConfigError};
 pub use files::shards::{set_shard_count, shard_count, shard_directory};
 pub use node::Node;
-pub use offline::{Recovered, check_place, cluster_id, describe, is_member, recover, request_sync};
+pub use offline::{
+    Recovered, check_place, cluster_id, describe, is_member, recover, request_sync, while_paused,
+};
 pub use options::ClusterOptions;
 pub use secret::Secret;

@@ -207,6 +207,20 @@ pub fn request_sync(data: &Path, patience: Duration) -> Result<(), ClusterError>
     }
 }
 
+/// Runs `work` while the running node has paused all of its shards. `data` is the directory of
+/// shard 0. Returns `None` if the node cannot pause them, or not for that long.
+pub fn while_paused<T>(data: &Path, patience: Duration, work: impl FnOnce() -> T) -> Option<T> {
+    let (paths, start) = (Paths::new(data), clock::now());
+    let _ = fs::remove_file(paths.paused());
+    fs::File::create(paths.pause_request()).ok()?;
+    while paths.pause_request().exists() && start.elapsed() < patience {
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    let _ = fs::remove_file(paths.pause_request());
+    let result = paths.paused().exists().then(work)?;
+    fs::remove_file(paths.paused()).ok().map(|()| result)
+}
+
 /// The peers of a node that has none left.
 #[derive(Default)]
 struct Alone {

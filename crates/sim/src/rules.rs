@@ -31,29 +31,44 @@ pub(crate) const PATIENCE_MS: u64 = 30_000;
 pub(crate) const UNRELATED_MS_MAX: u64 = 6_000;
 
 /// A known difference from a standalone broker, which the checks excuse. No change to the broker
-/// may add one.
+/// may add one. Each belongs to a row of the table in `docs/concepts/cluster.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exception {
-    /// An auto-delete queue or exchange can remain if its last user leaves during a fault.
-    AutoDeleteRemains,
-    /// A native transaction fails if its queues are on several shards.
-    CrossShardCommit,
-    /// A client that sends DISCONNECT during an election can have its will published.
-    WillAfterDisconnect,
-    /// A server that is stopping says that a queue is empty, although it has ready messages.
-    EmptyWhileStopping,
-    /// A deletion that runs during a leader change succeeds even if its target never existed.
-    RepeatedDeletionSucceeds,
-    /// The cancel of a message fails if it runs during a leader change, and closes its connection.
-    CancelFailsAtLeaderChange,
     /// A series of short terms closes the connections whose requests have waited all that time.
     ShortTermsCloseConnections,
-    /// A subscription that is repeated at a new leader ends its otherwise unbound auto-delete
-    /// exchange, and then fails.
-    RepeatedSubscriptionEndsExchange,
+    /// The cancel of a message fails if it runs during a leader change, and closes its connection.
+    CancelFailsAtLeaderChange,
+    /// A deletion that runs during a leader change succeeds even if its target never existed.
+    RepeatedDeletionSucceeds,
+    /// An auto-delete exchange whose bindings change during a leader change ends late, never, or
+    /// just before its first subscription.
+    AutoDeleteExchangeLags,
     /// A new leader does not know who has polled a subscriber, so it does not bind that subscriber
     /// to its topic again.
     PollIsForgotten,
+    /// A native transaction fails if its queues are on several shards.
+    CrossShardCommit,
     /// A dead letter for another shard can also return to its queue at a leader change.
     DeadLetterReturns,
+}
+
+#[cfg(test)]
+mod tests {
+    /// The table names the exceptions of each row in a comment.
+    #[test]
+    fn the_manual_lists_exactly_these_exceptions() {
+        let manual = include_str!("../../../docs/concepts/cluster.md");
+        let comments = manual.split("<!-- simulator: ").skip(1);
+        let mut listed: Vec<_> =
+            comments.flat_map(|it| it.split(" -->").next().unwrap().split(", ")).collect();
+        let body = include_str!("rules.rs").split("enum Exception {").nth(1).unwrap();
+        let lines = body.split('}').next().unwrap().lines().map(str::trim);
+        let mut defined: Vec<_> = lines
+            .filter(|it| !it.starts_with("//"))
+            .filter_map(|it| it.strip_suffix(','))
+            .collect();
+        listed.sort_unstable();
+        defined.sort_unstable();
+        assert_eq!(listed, defined);
+    }
 }

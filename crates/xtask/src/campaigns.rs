@@ -43,8 +43,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<Outcome> {
 /// Runs a short fault campaign on clusters of the dev build.
 pub(crate) fn check_cluster() -> Result<Outcome> {
     packages::install()?;
-    let line =
-        "cluster --kills 6 --partitions 4 --others 8 --stalls 1 --rolling 0 --any-time --seed 1";
+    let line = "cluster --kills 6 --partitions 4 --others 8 --stalls 1 --breaks 5 --rolling 0 \
+                --any-time --seed 1";
     run_against(&line.split(' ').map(str::to_owned).collect::<Vec<_>>(), process::dev_binary)
 }
 

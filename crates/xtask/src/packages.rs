@@ -29,6 +29,7 @@ const PACKAGES: &[Package] = &[
     ("mosquitto_sub", "mosquitto-clients", "is an MQTT client"),
     ("/usr/sbin/nginx", "nginx-light", "is the reverse proxy of the dashboard guide"),
     ("npm", "npm", "installs client libraries"),
+    ("php", "php-cli", "runs the workers of the PHP SDK"),
     ("nc", "netcat-openbsd", "is a client of the text protocol"),
     ("openssl", "openssl", "creates certificates, and is a TLS client"),
     (PERL_CLIENT, "libanyevent-rabbitmq-perl", "is an AMQP client for Perl"),

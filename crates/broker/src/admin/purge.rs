@@ -27,12 +27,15 @@ impl ShardSession {
             self.shard.append_admitted(Urgency::Now, Purpose::Upkeep, |open| {
                 let (ready, record) = state.engine.admit_purge(self.id, queue)?;
                 if let Some(record) = &record {
-                    self.shard.put(open, state.engine.number(), record);
+                    for it in [record].into_iter().chain(&self.record_of_number(ready)) {
+                        self.shard.put(open, state.engine.number(), it);
+                    }
                 }
                 Ok((ready, record.is_some()))
             })?;
         if has_to_wait {
             state.wait(ticket, &self.outbox);
+            self.last_ticket = ticket;
         }
         Ok((ready, has_to_wait.then_some(ticket)))
     }
@@ -53,11 +56,15 @@ impl Call for Purge<'_> {
     }
 
     fn repeat(&self) -> Repeat {
-        Repeat::RunAgain
+        Repeat::FromStoredOutcome
     }
 
     async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue } = self;
+        // A second purge would also remove the messages that have arrived since the first.
+        if let Some(ready) = session.stored_number() {
+            return Ok(ready);
+        }
         let (ready, ticket) = session.retry_append(|it| it.begin_purge(queue)).await?;
         let audit = session.reporter.audit("purge", format!("queue:{queue}"));
         audit.end(match ticket {

@@ -38,7 +38,7 @@ impl Broker {
         outlet: Box<dyn Outlet>,
     ) -> Result<Session, Refusal> {
         let session = self.attach(namespace, principal, outlet)?;
-        Box::pin(session.router.admitted()).await?;
+        session.admitted().await?;
         Ok(session)
     }
 
@@ -81,7 +81,7 @@ impl Broker {
         }
         session.router.enable_links(None);
         if presence != Presence::Internal {
-            session.router.open_client_link(None);
+            session.router.open_client_link(None, presence);
         }
         Ok(session)
     }
@@ -135,7 +135,7 @@ impl Broker {
             carrier.add(session.outbox());
         }
         session.router.enable_links(Some(&first.router));
-        session.router.open_client_link(Some(&first.router));
+        session.router.open_client_link(Some(&first.router), Presence::Connection);
         Ok(session)
     }
 

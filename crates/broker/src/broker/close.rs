@@ -37,6 +37,7 @@ impl Broker {
     /// number of their unacked jobs.
     #[doc(hidden)]
     pub fn drain_step(&self, node: Option<u64>) -> u64 {
+        self.inner.shard.lock().draining_nodes.extend(node);
         let is_drained = |_: &_, it: &Outbox| node.is_none_or(|node| it.carriers().contains(&node));
         self.drain_sessions(&is_drained, node.is_none(), true)
     }

@@ -70,6 +70,12 @@ impl Broker {
         session.session().merged_alarms().await?.complete()
     }
 
+    /// Sets whether a transaction that spans shards is committed in parts, or is rejected.
+    #[doc(hidden)]
+    pub fn set_split_commits(&self, is_on: bool) {
+        self.inner.shard.splits_commits.store(is_on, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Returns true if this is the home of a cluster node.
     #[doc(hidden)]
     pub fn is_home(&self) -> bool {
@@ -148,11 +154,19 @@ impl Broker {
             self.attach_channel(first, outlet)?
         } else {
             let principal = self.principal_of_link(hello)?;
-            let presence =
-                if hello.is_connection { Presence::Connection } else { Presence::Internal };
+            let presence = match hello {
+                Hello { is_connection: true, .. } => Presence::Connection,
+                Hello { is_request: true, .. } => Presence::Request,
+                _ => Presence::Internal,
+            };
             self.attach_here(&hello.namespace, &principal, outlet, presence)?
         };
-        self.inner.shard.lock().engine.skip_drain(session.local().id);
+        let (mut state, id) = (self.inner.shard.lock(), session.local().id);
+        state.engine.skip_drain(id);
+        if hello.carriers.iter().any(|node| state.draining_nodes.contains(node)) {
+            state.engine.drain_step(&[id], false, true);
+        }
+        drop(state);
         Ok(session)
     }
 

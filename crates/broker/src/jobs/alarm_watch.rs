@@ -147,6 +147,12 @@ impl Watch {
     fn check_transient_queues(&mut self) {
         let full: BTreeSet<_> = {
             let State { engine, transient, .. } = &mut *self.shard.lock();
+            if engine.has_home_format() {
+                let counted = |id| Some((id, engine.counts(id)?));
+                transient.note_logged(&Vec::from_iter(
+                    engine.logged_transient_queues().filter_map(counted),
+                ));
+            }
             let mut ids = std::mem::take(&mut transient.full);
             ids.retain(|id| {
                 engine.counts(*id).is_some_and(|it| transient.is_over_share(&it, false))

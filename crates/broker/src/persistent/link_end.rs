@@ -42,6 +42,8 @@ struct LinkedClient {
     id_guard: Option<ClientIdGuard>,
     /// `None` if an earlier leader has stored the will.
     will: Option<StoredWill>,
+    /// The client has retained no message with a later version.
+    retained_up_to: u64,
     description: ClientDescription,
 }
 
@@ -61,7 +63,9 @@ impl LinkEnd {
 
     pub(crate) fn of_home(session: Session, persistent: Arc<Persistent>) -> Self {
         let description = ClientDescription::default();
-        let client = LinkedClient { persistent, id_guard: None, will: None, description };
+        let retained_up_to = session.local().shard.lock().engine.next_seq().saturating_sub(1);
+        let client =
+            LinkedClient { persistent, id_guard: None, will: None, retained_up_to, description };
         Self { session, client: Some(client) }
     }
 
@@ -125,7 +129,12 @@ impl LinkEnd {
         let (Some(id_guard), Some(id)) = (client.id_guard.take(), client.description.will) else {
             return;
         };
-        let (will, mut phase) = (client.will.take(), self.session.local().shard.phase.subscribe());
+        let shard = &self.session.local().shard;
+        let (will, mut phase) = (client.will.take(), shard.phase.subscribe());
+        // A device can have reconnected long before its node counts as lost.
+        let patience_ms = u64::try_from(shard.timers().patience().as_millis()).unwrap_or(0);
+        let before = shard.lock().timeline.seq_at(shard.clock.now_ms().saturating_sub(patience_ms));
+        let version = Some(client.retained_up_to.max(before.saturating_sub(1)));
         let state = tokio::select! {
             biased;
             // The next leader recovers the will.
@@ -138,7 +147,7 @@ impl LinkEnd {
         {
             adapter.leave_will(
                 persistent.namespace(),
-                LeftWill { id, stored, principal, id_guard, is_outage },
+                LeftWill { id, stored, principal, id_guard, is_outage, version },
             );
         }
     }
@@ -247,6 +256,10 @@ impl Call<LinkEnd> for PublishRetained<'_> {
         let earlier = earlier.and_then(|it| Some(it.first()?.result));
         let done = retained.publish_or_complete(session, message, retain, earlier, u64::MAX).await;
         session.forget_destinations();
+        if let Some(client) = &mut end.client {
+            client.retained_up_to = client.retained_up_to.max(retained.version());
+            client.will.as_ref().inspect(|will| retained.note_will(retain.topic, will));
+        }
         // The home finds the text of a denied message by itself.
         session.local().reporter.last.take();
         let Some(&result) = done?.ok().and(session.outcomes().first()) else { return Ok(None) };

@@ -32,6 +32,9 @@ pub struct LeftWill {
     pub id_guard: ClientIdGuard,
     /// Whether the cluster has ended the connection, so that the client will probably be back.
     pub is_outage: bool,
+    /// The last version of a retained message that does not count as newer than the connection.
+    /// `None` stands for the current one.
+    pub version: Option<u64>,
 }
 
 /// The figures of all MQTT clients.

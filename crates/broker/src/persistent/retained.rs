@@ -5,8 +5,9 @@
 
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use courant_engine::internal::RETAINED;
@@ -16,6 +17,7 @@ use tokio::sync::Mutex;
 
 use crate::message::envelope;
 use crate::persistent::extension::MqttExtension;
+use crate::persistent::wills::StoredWill;
 use crate::platform::tasks;
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
@@ -72,6 +74,8 @@ pub struct RetainedMessage {
     topic: Arc<str>,
     deadline_ms: Option<u64>,
     body: Box<[u8]>,
+    /// The checksum of its publisher's will, if that is known. It is not stored.
+    will: OnceLock<u64>,
 }
 
 /// The form in which a published message is retained.
@@ -94,6 +98,12 @@ impl RetainedMessage {
         self.id.seq
     }
 
+    /// Returns true if its publisher is known to have had the same will, and so is the same device.
+    #[doc(hidden)]
+    pub fn is_from_owner_of(&self, will: &StoredWill) -> bool {
+        self.will.get() == Some(&checksum(will))
+    }
+
     /// Returns the payload.
     pub fn payload(&self) -> &[u8] {
         envelope::decode(&self.body).map_or(b"", |envelope| envelope.payload)
@@ -108,6 +118,10 @@ impl RetainedMessage {
     fn size(&self) -> usize {
         size(&self.topic, &self.body)
     }
+}
+
+fn checksum(will: &StoredWill) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(&will.packet)
 }
 
 /// Estimates the memory that a retained message takes.
@@ -151,8 +165,13 @@ impl Retained {
             let properties = record.properties(&mut headers);
             let (topic, deadline_ms) =
                 (MqttExtension::read(&properties).topic.into(), properties.deadline_ms);
-            let message =
-                RetainedMessage { id: record.id, topic, deadline_ms, body: record.body.into() };
+            let message = RetainedMessage {
+                id: record.id,
+                topic,
+                deadline_ms,
+                body: record.body.into(),
+                will: OnceLock::new(),
+            };
             if let Some(replaced) = topics.insert(message) {
                 session.remove_record(RETAINED, replaced.id).await?;
             }
@@ -255,7 +274,13 @@ impl Retained {
         } else {
             let id = writer.store_record(RETAINED, &body, deadline_ms).await?;
             let topic = retain.topic.into();
-            let stored = RetainedMessage { id, topic, deadline_ms, body: body.into() };
+            let stored = RetainedMessage {
+                id,
+                topic,
+                deadline_ms,
+                body: body.into(),
+                will: OnceLock::new(),
+            };
             self.topics.write().insert(stored)
         };
         replaced.extend(before.map(|it| it.id));
@@ -288,6 +313,11 @@ impl Retained {
         } else {
             Ok(())
         }
+    }
+
+    /// Notes the will of the client that has just retained a message.
+    pub(super) fn note_will(&self, topic: &str, will: &StoredWill) {
+        self.topics.read().all.get(topic).inspect(|it| _ = it.will.set(checksum(will)));
     }
 
     /// Returns the number of retained messages.

@@ -46,6 +46,12 @@ pub struct WillDue {
 }
 
 impl WillId {
+    /// Returns a version of the retained messages from the time when [`Wills::add_due`] was called.
+    #[doc(hidden)]
+    pub fn version_when_due(self) -> Option<u64> {
+        self.1.and(self.0).map(|id| id.seq)
+    }
+
     /// Returns the time that [`Wills::add_due`] has stored.
     #[doc(hidden)]
     pub fn due(self) -> Option<WillDue> {

@@ -18,6 +18,7 @@ pub(crate) mod consume;
 pub(crate) mod deprecated;
 pub(crate) mod detached;
 pub(crate) mod embedded;
+pub(crate) mod event_stream;
 pub(crate) mod local;
 pub(crate) mod publish;
 pub(crate) mod router;
@@ -64,6 +65,12 @@ impl Session {
             Some(shard) => self.router.send_call(shard, call.request()),
             None => Box::pin(async move { Ok(call.run(self).await) }),
         }
+    }
+
+    /// On the home of a cluster node, waits until the leader has admitted a new session.
+    #[doc(hidden)]
+    pub fn admitted(&self) -> Boxed<'_, Result<(), Refusal>> {
+        Box::pin(self.router.admitted())
     }
 
     /// Closes the session of a client whose connection was lost without a clean shutdown.

@@ -5,6 +5,7 @@ use super::local::output::Confirms;
 use super::local::publish::{Backpressure, DestinationId, Outgoing, Published};
 use super::local::publish_mode::{OnAlarm, OnBlockingQueue, PartialDelivery, PublishMode};
 use super::local::transaction::{Targets, TransactionError};
+use super::router::split_commit::Split;
 use crate::delivery::outbox::Outbox;
 use crate::error::Refused;
 use crate::message::confirm::ConfirmLevel;
@@ -338,7 +339,7 @@ impl Session {
         batch: &[Outgoing<'_>],
         verdicts: &[(Selector, Verdict)],
     ) -> Result<(), TransactionError> {
-        self.router.start_commit(batch, verdicts).await
+        self.router.start_commit(batch, verdicts, Split::IfConfigured).await
     }
 
     /// Like `commit`, for the unacked deliveries of a queue, whichever session holds them. Requires

@@ -6,7 +6,7 @@ use super::local::{ShardSession, page_loaded};
 use crate::limits::SHARD;
 use crate::stats::Stats;
 use courant_engine::queue::chunks::Position;
-use courant_engine::{Lease, MessageId, Operation, Refusal, Verdict};
+use courant_engine::{Handle, Lease, MessageId, Operation, Refusal, Verdict};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -37,7 +37,9 @@ impl Session {
         (verdict, text): (Verdict, &str),
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
         let verdict = (verdict, courant_engine::excerpt(text));
-        self.router.call(SettleIn { queue, messages: messages.to_vec(), verdict }).await?
+        self.router
+            .call_until_committed(SettleIn { queue, messages: messages.to_vec(), verdict })
+            .await?
     }
 
     /// Returns for each message whether it is still in a queue, either ready or unacked. Requires
@@ -88,12 +90,18 @@ impl Call for SettleIn<'_> {
     async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, messages, verdict } = self;
         let (verdict, text) = verdict;
-        let current = |lease: Option<Lease>| lease.map(|it| session.current_lease(it));
         let shard = Arc::clone(&session.shard);
         let mut results = vec![Err(Refusal::NoSuchMessage); messages.len()];
         let there = messages.iter().enumerate().filter(|(_, (id, _))| id.shard == SHARD);
-        let mut left: Vec<_> =
-            there.map(|(index, (id, lease))| (index, (id.seq, current(*lease)))).collect();
+        let mut left: Vec<_> = {
+            let engine = &shard.lock().engine;
+            let current = |lease: Option<Lease>| lease.map(|it| engine.current_lease(it));
+            there.map(|(index, (id, lease))| (index, (id.seq, current(*lease)))).collect()
+        };
+        shard.lock().engine.queue_of(session.id, Operation::Consume, queue)?;
+        let handles =
+            left.iter().filter_map(|(_, (seq, it))| Some(Handle { seq: *seq, lease: (*it)? }));
+        session.tell_holders(handles, verdict);
         loop {
             let loaded = shard.loaded.notified();
             let wanted: Vec<_> = left.iter().map(|(_, message)| *message).collect();

@@ -100,6 +100,8 @@ pub(crate) struct Shard {
     pub(crate) live_wait_ms: AtomicU64,
     /// Whether native connections create queues and topics on first use by default.
     pub(crate) auto_declare: AtomicBool,
+    /// Whether a transaction that spans shards is committed in parts instead of being rejected.
+    pub(crate) splits_commits: AtomicBool,
     /// A copy of the engine's version counters, which validate cached routes.
     pub(crate) routes: Counters,
     pub(crate) memory: ShardMemory,
@@ -179,6 +181,7 @@ impl Shard {
             pools: Arc::default(),
             live_wait_ms: AtomicU64::new(LIVE_WAIT_MS),
             auto_declare: AtomicBool::new(false),
+            splits_commits: AtomicBool::new(false),
             routes,
             memory: ShardMemory::default(),
             term: AtomicU64::new(term),

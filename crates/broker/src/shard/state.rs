@@ -17,6 +17,7 @@ use crate::shard::{Shard, Touched, touch};
 use crate::stats::Stats;
 use crate::stats::histogram::Histogram;
 use crate::stats::history::History;
+use crate::stats::sent::SentEvents;
 use crate::stats::timeline::Timeline;
 use courant_engine::internal::is_internal;
 use courant_engine::internal::role::QueueContents;
@@ -26,7 +27,7 @@ use courant_engine::{
 };
 use courant_engine::{PartialRoute, QueueId, Route};
 use courant_storage::{Batch, Seq, Ticket};
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 /// The data that the shard's lock protects.
@@ -40,6 +41,13 @@ pub(crate) struct State {
     pub(crate) is_closing: bool,
     /// Whether the shard has not left `Phase::Resuming` to serve yet.
     pub(crate) is_resuming: bool,
+    /// The subscriptions that have been restored meanwhile, each with its order.
+    pub(crate) restored_consumers: Vec<(u64, SubscriptionId)>,
+    /// The order of the last subscription of a link.
+    pub(crate) last_consumer_order: u64,
+    /// The cluster nodes that are shutting down, whose new sessions get no job either.
+    pub(crate) draining_nodes: BTreeSet<u64>,
+    pub(crate) sent_events: SentEvents,
     /// The last ticket whose records have been applied.
     pub(crate) applied: Ticket,
     /// The sequence number of the last applied record.
@@ -315,7 +323,10 @@ impl State {
     /// count, because a subscriber must not be able to block a topic.
     #[cold]
     pub(crate) fn check_shares(&mut self, route: &Route) -> Result<(), Refusal> {
-        let full = route.transient.iter().find(|id| self.over_share(**id) == Some(false));
+        let may_be_full =
+            |id: &QueueId| !id.is_durable() || self.transient.full_logged.contains(id);
+        let full =
+            route.queues().filter(may_be_full).find(|id| self.over_share(*id) == Some(false));
         self.transient.full.extend(full);
         if full.is_some() { Err(Refusal::MemoryFull) } else { Ok(()) }
     }

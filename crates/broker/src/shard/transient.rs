@@ -61,6 +61,11 @@ pub(crate) struct Transient {
     pub(crate) bytes_max: usize,
     /// The queues whose publishers have been rejected or blocked, until they have capacity again.
     pub(crate) full: BTreeSet<QueueId>,
+    /// The size of the transient queues in a cluster's log at the last check. They are on disk, but
+    /// have the same limit as on a standalone broker.
+    logged_bytes: usize,
+    /// Those of them that had reached their share.
+    pub(crate) full_logged: BTreeSet<QueueId>,
 }
 
 impl Transient {
@@ -135,13 +140,21 @@ impl Transient {
 
     /// Returns true if no memory is left.
     pub(crate) fn is_used_up(&self) -> bool {
-        self.bytes >= self.bytes_max
+        self.bytes + self.logged_bytes >= self.bytes_max
     }
 
     /// Returns true if some queue might have reached its share.
     #[inline]
     pub(crate) fn is_scarce(&self) -> bool {
-        self.bytes > self.bytes_max / 4
+        self.bytes + self.logged_bytes > self.bytes_max / 4
+    }
+
+    /// Notes the current size of each transient queue in the log.
+    pub(crate) fn note_logged(&mut self, all: &[(QueueId, QueueCounts)]) {
+        let bytes = all.iter().map(|(_, counts)| self.charge(counts)).sum::<u64>();
+        self.logged_bytes = usize::try_from(bytes).unwrap_or(usize::MAX / 2);
+        let full = all.iter().filter(|(_, counts)| self.is_over_share(counts, false));
+        self.full_logged = full.map(|(id, _)| *id).collect();
     }
 
     /// Returns true if a queue has reached its share of the memory.
@@ -150,13 +163,18 @@ impl Transient {
     /// small ones. Alone, a queue gets two thirds of the memory, and an MQTT client's queue one
     /// third.
     pub(crate) fn is_over_share(&self, counts: &QueueCounts, is_mqtt_client: bool) -> bool {
-        let free = self.bytes_max.saturating_sub(self.bytes);
+        let free = self.bytes_max.saturating_sub(self.bytes + self.logged_bytes);
         let share = if is_mqtt_client { free / 2 } else { free.saturating_mul(2) };
         let share = share.max(QUEUE_BYTES_MIN.min(self.bytes_max / 64));
+        self.is_scarce() && self.charge(counts) > share as u64
+    }
+
+    /// Estimates the memory that the messages of a queue take.
+    fn charge(&self, counts: &QueueCounts) -> u64 {
         let messages = counts.ready + counts.delayed + counts.leased;
         let batch_overhead = self.overhead_bytes as u64 / self.copies.max(1);
         let overhead = MESSAGE_OVERHEAD_BYTES + batch_overhead.min(BATCH_OVERHEAD_BYTES_MAX);
-        self.is_scarce() && counts.bytes + messages * overhead > share as u64
+        counts.bytes + messages * overhead
     }
 }
 

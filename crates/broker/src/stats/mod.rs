@@ -6,6 +6,7 @@ pub(crate) mod components;
 pub(crate) mod histogram;
 pub(crate) mod history;
 pub(crate) mod losses;
+pub(crate) mod sent;
 pub mod span;
 pub(crate) mod timeline;
 

@@ -60,6 +60,16 @@ impl Paths {
         self.raft().join("sync-request")
     }
 
+    /// A backup creates this file to pause all shards of the node.
+    pub(crate) fn pause_request(&self) -> PathBuf {
+        self.raft().join("pause-request")
+    }
+
+    /// That file gets this name while they are paused.
+    pub(crate) fn paused(&self) -> PathBuf {
+        self.raft().join("paused")
+    }
+
     /// Returns true if a broker has stored data in the directory.
     pub(crate) fn has_data(&self) -> bool {
         ["manifest", "manifest.2"].iter().any(|name| self.data.join(name).exists())

@@ -52,6 +52,8 @@ methods! {
     ReadBody on Data;
     /// `()` to the [`Number`] of entries that the leader has confirmed.
     Barrier on Control;
+    /// `()` to the same [`Number`]. The leader commits nothing more until the stream ends.
+    Pause on Control;
     /// The [`Number`] that is the ID of the next leader, to `()`.
     Lead on Control;
     /// The [`Number`] that is the ID of a member, to `()`.

@@ -20,6 +20,9 @@ use tonic::{Code, Status};
 /// The storage format that added shards need.
 const LAYOUT_FORMAT: u32 = 13;
 const POLL: Duration = Duration::from_millis(50);
+/// The longest wait for new shards while all nodes are online. The CLI waits for a minute.
+const GROWTH_TIMEOUT: Duration = Duration::from_secs(45);
+const STILL_GROWING: &str = "shards are still being added; repeat the request to wait for them";
 const IDS_USED_UP: &str =
     "restores have left too few message IDs for several shards, so move to a new cluster";
 
@@ -125,35 +128,67 @@ pub(super) async fn remove(core: &Core, name: &str) -> Result<(), Refused> {
 
 /// Makes shard 0 record a larger number of shards, and waits until they can be used.
 pub(super) async fn add_shards(core: &Arc<Core>, count: u16) -> Result<(), Refused> {
-    let layout = forward::layout(core).await?;
-    if layout.wanted != count && layout.count < layout.wanted {
-        return Err(conflict(growth::UNFINISHED));
-    } else if !(layout.count..=SHARDS_MAX).contains(&count) {
-        let range = format!("from {} to {SHARDS_MAX}", layout.count);
-        return Err(conflict(&format!("shards cannot be removed, so the number must be {range}")));
-    } else if layout.wanted < count {
-        let differs = |it: &Hello| {
-            it.format < LAYOUT_FORMAT || it.replicas != u32::from(core.options.replicas)
-        };
-        let reports = growth::fresh_reports(core).await.map_err(|it| conflict(&it))?;
-        if let Some(Hello { address, .. }) = reports.into_iter().find(differs) {
-            return Err(conflict(&format!(
-                "{address} has an older version or another cluster.replicas"
-            )));
+    let deadline = clock::now() + GROWTH_TIMEOUT;
+    // On a busy machine, a node can respond late, and a leader can change.
+    let layout = loop {
+        let is_last = clock::now() + request_timeout(core) > deadline;
+        match request_shards(core, count).await {
+            Err(Unmet::ForNow(_)) if !is_last && are_all_online(core) => sleep(POLL).await,
+            Err(Unmet::ForNow(error) | Unmet::Final(error)) => return Err(error),
+            Ok(layout) => break layout,
         }
-        let wanted = Arc::new(Layout { wanted: count, ..Layout::clone(&layout) });
-        match forward::partition(core, None).store_layout(0, wanted).await {
-            Err(Refusal::ClusterConflict) => return Err(conflict(IDS_USED_UP)),
-            stored => stored?,
-        };
-    }
+    };
     let added = async {
         core.layout.wait_for(count - 1).await;
         while count > layout.first_count && growth::open(core, &core.layout.get()).await.is_err() {
             sleep(POLL).await;
         }
     };
-    timeout(request_timeout(core), added).await.map_err(|_| conflict(growth::UNFINISHED))
+    let mut added = std::pin::pin!(added);
+    while timeout(core.timers().election(), added.as_mut()).await.is_err() {
+        if !are_all_online(core) {
+            return Err(conflict(growth::UNFINISHED));
+        } else if clock::now() > deadline {
+            return Err(conflict(STILL_GROWING));
+        }
+    }
+    Ok(())
+}
+
+/// Why a request was not met.
+enum Unmet {
+    ForNow(Refused),
+    Final(Refused),
+}
+
+fn are_all_online(core: &Core) -> bool {
+    status::report(core).nodes.iter().all(|it| it.online)
+}
+
+/// Stores the wanted number of shards, and returns the layout that preceded it.
+async fn request_shards(core: &Arc<Core>, count: u16) -> Result<Arc<Layout>, Unmet> {
+    let layout = forward::layout(core).await.map_err(Unmet::ForNow)?;
+    let reject = |reason: &str| Err(Unmet::Final(conflict(reason)));
+    if layout.wanted != count && layout.count < layout.wanted {
+        return reject(growth::UNFINISHED);
+    } else if !(layout.count..=SHARDS_MAX).contains(&count) {
+        let range = format!("from {} to {SHARDS_MAX}", layout.count);
+        return reject(&format!("shards cannot be removed, so the number must be {range}"));
+    } else if layout.wanted >= count {
+        return Ok(layout);
+    }
+    let differs =
+        |it: &Hello| it.format < LAYOUT_FORMAT || it.replicas != u32::from(core.options.replicas);
+    let reports = growth::fresh_reports(core).await.map_err(|it| Unmet::ForNow(conflict(&it)))?;
+    if let Some(Hello { address, .. }) = reports.into_iter().find(differs) {
+        return reject(&format!("{address} has an older version or another cluster.replicas"));
+    }
+    let wanted = Arc::new(Layout { wanted: count, ..Layout::clone(&layout) });
+    match forward::partition(core, None).store_layout(0, wanted).await {
+        Ok(_) => Ok(layout),
+        Err(Refusal::ClusterConflict) => reject(IDS_USED_UP),
+        Err(refusal) => Err(Unmet::ForNow(refusal.into())),
+    }
 }
 
 /// Returns the number of replicas at an address that no longer belongs to a member of shard 0.

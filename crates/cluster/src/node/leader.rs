@@ -315,7 +315,10 @@ impl Proposer for Leader {
             self.unchecked_bytes.store(0, Ordering::Relaxed);
             self.member.check_disk();
         }
-        let is_committed = self.core.runtimes.clients.block_on(self.write(entry));
+        let is_committed = self.core.runtimes.clients.block_on(async {
+            let _proposing = self.member.role.proposing.lock().await;
+            self.write(entry).await
+        });
         self.is_deposed.fetch_or(!is_committed, Ordering::Relaxed);
         is_committed
     }

@@ -55,6 +55,8 @@ pub(super) struct Role {
     pub(super) term: tokio::sync::Mutex<()>,
     /// Held during a change of the membership.
     pub(super) changing: tokio::sync::Mutex<()>,
+    /// Held during each proposal, and while a backup pauses them.
+    pub(super) proposing: Arc<tokio::sync::Mutex<()>>,
     /// The task that runs the terms.
     pub(super) terms: Mutex<Option<JoinHandle<()>>>,
 }

@@ -18,7 +18,7 @@
 //! | `watch.rs` | Follows Raft's state, and checks clocks and disks |
 //! | `leader.rs` | Runs a broker during each leadership term |
 //! | `members.rs` | Adds, promotes, replaces and removes members |
-//! | `upkeep.rs` | Writes checkpoints and purges the Raft log |
+//! | `upkeep.rs` | Writes checkpoints, purges the Raft log, and calls `backups.rs` |
 //! | `repair.rs` | Fetches copies of the data and of single messages from other nodes |
 //!
 //! `forward.rs` connects clients and links to the leaders, and `admin.rs` serves the requests of
@@ -26,6 +26,7 @@
 //! in those reports, and `status.rs` reports to users.
 
 mod admin;
+mod backups;
 mod balance;
 mod bootstrap;
 mod core;

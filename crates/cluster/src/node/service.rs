@@ -2,7 +2,7 @@
 
 use super::core::Core;
 use super::member::Member;
-use super::{forward, members, repair, replicas, upkeep, view};
+use super::{backups, forward, members, repair, replicas, view};
 use crate::clock;
 use crate::net::channel::only;
 use crate::net::messages::{Append, Appended, Ballot, Install, Method, Number, Transfer};
@@ -72,8 +72,9 @@ impl Joined {
                 repair::serve_body(&self.member, seq.value).await
             }),
             Method::Barrier => call.unary(move |(): ()| async move {
-                Ok(Number { value: upkeep::confirmed(&self.member)? })
+                Ok(Number { value: backups::confirmed(&self.member)? })
             }),
+            Method::Pause => call.stream(move |_: Streaming<()>| backups::pause(self.member)),
             Method::Lead => call.unary(move |id: Number| async move {
                 members::lead(&self.core, &self.member, id.value).await
             }),

@@ -1,11 +1,10 @@
-//! Keeps the Raft log short, and syncs the data directory when a backup asks for it.
+//! Keeps the Raft log short, and notices the requests of a backup.
 
 use super::core::Core;
 use super::member::Member;
-use super::{fitness, members, status};
+use super::{backups, fitness};
 use crate::clock;
 use crate::error::ClusterError;
-use crate::net::messages::{Method, Number};
 use courant::tasks::blocking;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -56,8 +55,11 @@ pub(super) async fn run(core: &Core, member: &Member) -> Result<(), ClusterError
                     "cannot write to the data directory: {cause}"
                 )));
             }
-            (None, true) => drop(timeout(4 * PASS, sync_for_backup(core, member)).await),
+            (None, true) => drop(timeout(4 * PASS, backups::catch_up(core, member)).await),
             (None, false) => {}
+        }
+        if member.shard == 0 && core.is_sharded() {
+            backups::pause_if_requested(core, &member.paths).await;
         }
         sleep(if is_new { PASS / 10 } else { PASS }).await;
     }
@@ -101,22 +103,4 @@ fn unneeded(core: &Core, member: &Member) -> u64 {
         .min(log.excess(least))
         .max(at_online.min(log.excess(for_offline)))
         .max(log.excess(for_online))
-}
-
-/// Returns the number of entries that contain all confirmed messages. Only the leader knows that.
-pub(super) fn confirmed(member: &Member) -> Result<u64, tonic::Status> {
-    member.is_serving().then(|| member.machine.applied()).ok_or_else(members::not_leader)
-}
-
-/// Catches up with the leader and syncs. Deleting the request then tells the backup to start.
-async fn sync_for_backup(core: &Core, member: &Member) -> Option<()> {
-    let needed = match status::serving_leader(core, member.shard)? {
-        leader if leader == member.id => confirmed(member).ok()?,
-        leader => core.client(leader)?.call::<_, Number>(Method::Barrier, ()).await.ok()?.value,
-    };
-    while member.machine.applied() < needed {
-        sleep(PASS / 50).await;
-    }
-    let (replica, request) = (member.machine.handle()?, member.paths.sync_request());
-    blocking(move || replica.sync().ok().and_then(|()| std::fs::remove_file(request).ok())).await
 }

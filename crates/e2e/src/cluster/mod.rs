@@ -21,6 +21,7 @@ use crate::broker::Arguments;
 use crate::broker::site::{ADMIN, all_on, user};
 use crate::cli::{self, Ended};
 use crate::client::Client;
+use crate::random::soak_seed;
 pub use node::{Node, SECRET, WITHIN};
 use ports::Ports;
 
@@ -187,6 +188,29 @@ impl Cluster {
         });
         assert!(leads, "node {index} did not stay the leader");
         self.wait_ready();
+    }
+
+    /// Changes the leaders of three nodes while node 0 keeps running. A round has two transfers and
+    /// one kill, and only the soak runs more than one. After each change, `observe` gets its type.
+    pub fn change_leaders(&mut self, soak_rounds: usize, mut observe: impl FnMut(&str)) {
+        for round in 0..if soak_seed().is_some() { soak_rounds } else { 1 } {
+            let other = 1 + round % 2;
+            // Node 0 also takes turns as the leader.
+            for next in [0, other] {
+                observe("start");
+                if self.leader() != next {
+                    self.lead(next);
+                }
+                observe("transfer");
+            }
+            self[other].kill();
+            observe("kill");
+            self.restart(other);
+            if self.shards() > 1 {
+                self.wait_balanced();
+                observe("rebalancing");
+            }
+        }
     }
 
     /// Kills a node if it is running, starts it again, and waits until it is ready.

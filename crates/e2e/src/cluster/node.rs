@@ -38,6 +38,8 @@ pub struct Node {
     pub cluster_address: SocketAddr,
     /// The value of `--cluster-peers`. Without peers, the node starts standalone.
     pub peers: Vec<SocketAddr>,
+    /// Returns the name under which the nodes know a cluster address. By default, it has none.
+    pub name_of: fn(&SocketAddr) -> String,
     /// The contents of the secret file.
     pub secret: String,
     /// The data directory.
@@ -68,6 +70,7 @@ impl Node {
             addresses: Addresses { native: at(0), http: at(1), amqp: at(2), mqtt: at(4) },
             cluster_address: at(3),
             peers: Vec::new(),
+            name_of: SocketAddr::to_string,
             secret: format!("{SECRET}\n"),
             data: directory.join("data"),
             configuration: String::new(),
@@ -80,6 +83,11 @@ impl Node {
             child: None,
             is_paused: false,
         })
+    }
+
+    /// Returns the cluster address as the status shows it.
+    pub fn name(&self) -> String {
+        (self.name_of)(&self.cluster_address)
     }
 
     /// Sets an environment variable for the following starts.
@@ -141,9 +149,9 @@ impl Node {
             command.arg("--config").arg(self.private_file("courant.toml", &self.configuration)?);
         }
         if !self.peers.is_empty() {
-            let peers: Vec<_> = self.peers.iter().map(SocketAddr::to_string).collect();
+            let peers: Vec<_> = self.peers.iter().map(self.name_of).collect();
             command.arg("--cluster-peers").arg(peers.join(","));
-            command.arg("--cluster-address").arg(self.cluster_address.to_string());
+            command.arg("--cluster-address").arg(self.name());
             command.arg("--cluster-secret-file").arg(self.private_file("secret", &self.secret)?);
         }
         command.args(&self.arguments).envs(self.environment.iter().cloned());
@@ -306,7 +314,7 @@ impl Node {
 
     /// Returns true if the node reports itself as the leader, and is ready.
     pub fn is_leader(&self) -> bool {
-        let address = self.cluster_address.to_string();
+        let address = self.name();
         self.status().is_ok_and(|status| status["leader"] == address.as_str()) && self.is_ready()
     }
 

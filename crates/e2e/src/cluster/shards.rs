@@ -113,7 +113,7 @@ impl Node {
     pub fn leads(&self, shard: u16) -> bool {
         let Ok(status) = self.status() else { return false };
         let of_shard = if shard == 0 { &status } else { &status["shards"][usize::from(shard)] };
-        of_shard["leader"] == self.cluster_address.to_string().as_str()
+        of_shard["leader"] == self.name().as_str()
     }
 }
 

@@ -324,7 +324,7 @@ impl Engine {
 
     /// Deletes an auto-delete queue if a session has ended its last subscription, unless an outage
     /// was the cause and the queue is meant to survive one.
-    pub(crate) fn end_unused(&mut self, session: SessionId, id: QueueId) {
+    pub fn end_unused(&mut self, session: SessionId, id: QueueId) {
         let Some(queue) = self.queues.get(id) else { return };
         let is_excused = self.volatile.sessions.get(session.0).is_some_and(|it| it.is_excused);
         let stays =

@@ -55,10 +55,12 @@ impl Engine {
         waiting
     }
 
-    /// Returns the number of unacked deliveries that belong to no subscription of a session.
+    /// Returns the number of unacked deliveries that belong to no subscription of a session, and
+    /// that no home keeps.
     fn claimed(&self) -> u64 {
         let subscribed = self.volatile.sessions.iter().flat_map(|(_, who)| {
-            let own = who.subscriptions.iter().filter(|id| Some(**id) != who.claims);
+            let is_own = |id: &&_| who.skips_drain || Some(**id) != who.claims;
+            let own = who.subscriptions.iter().filter(is_own);
             own.filter_map(|id| self.volatile.subscriptions.get(id.0))
         });
         let subscribed: u64 = subscribed.map(|it| u64::from(it.credit.messages)).sum();

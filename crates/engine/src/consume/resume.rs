@@ -3,18 +3,20 @@
 //! Deliveries are not logged. The client's node remembers them, and the next leader leases their
 //! messages again before it dispatches anything.
 
-use crate::delivery::Lease;
+use crate::collections::OrderBy as _;
+use crate::delivery::{Handle, Lease};
 use crate::effect::Effects;
 use crate::engine::Engine;
 use crate::id::{SessionId, SubscriptionId};
 use crate::limits::CREDIT_MAX;
 use crate::name::QueueId;
-use crate::queue::Queue;
 use crate::queue::chunks::Next;
+use crate::queue::{Queue, QueueType};
 use crate::setting::home::Home;
 use crate::state::credit::Credit;
 use crate::state::session::{Drain, QueueUse};
 use crate::state::subscription::{Settling, Share};
+use crate::state::volatile::VolatileState;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The result of [`Engine::restore_lease`].
@@ -46,7 +48,7 @@ impl Engine {
     /// Exempts a new session from the drain of the whole broker.
     pub fn skip_drain(&mut self, session: SessionId) {
         if let Some(who) = self.volatile.sessions.get_mut(session.0) {
-            who.drain = Drain::Off;
+            (who.drain, who.skips_drain) = (Drain::Off, true);
         }
     }
 
@@ -99,7 +101,7 @@ impl Engine {
     }
 
     /// Logs that a queue has had a consumer, if the next leader needs to know that.
-    pub fn note_consumed(&mut self, id: QueueId) {
+    fn note_consumed(&mut self, id: QueueId) {
         let queue = self.queues.get(id).filter(|it| is_logged_transient(it));
         if queue.is_some_and(|it| it.policies.auto_delete) && !self.durable.consumed.contains(&id) {
             self.volatile.consumed.insert(id);
@@ -121,6 +123,12 @@ impl Engine {
             self.mark_deleted(*id);
         }
         !ended.is_empty()
+    }
+
+    /// Returns the transient queues that are in the log, except those of MQTT clients.
+    pub fn logged_transient_queues(&self) -> impl Iterator<Item = QueueId> {
+        let all = self.queues.iter().filter(|it| is_logged_transient(it));
+        all.filter(|it| !crate::internal::is_internal(it.name.as_str())).map(|it| it.id)
     }
 
     /// Returns the queue of a subscription.
@@ -183,6 +191,57 @@ impl Engine {
         }
         self.offer_turn(id);
         Restored::Leased(lease)
+    }
+
+    /// Notes the lease that [`Self::restore_lease`] has returned for one of an earlier leader.
+    pub fn note_restored_lease(&mut self, earlier: Lease, lease: Lease) {
+        self.volatile.restored_leases.insert(earlier, lease);
+    }
+
+    /// Translates a lease that a client may have from an earlier leader.
+    pub fn current_lease(&self, lease: Lease) -> Lease {
+        self.volatile.restored_leases.get(&lease).copied().unwrap_or(lease)
+    }
+
+    /// Returns the session that holds a delivery.
+    pub fn session_holding(&self, handle: Handle) -> Option<SessionId> {
+        let open = self.volatile.leases.get(handle.lease, handle.seq)?;
+        Some(SessionId(self.volatile.subscriptions.get(open.subscription.0)?.session))
+    }
+
+    /// Returns true if a session has an unacked delivery from a queue that still exists.
+    pub fn holds_deliveries(&self, session: SessionId) -> bool {
+        let VolatileState { sessions, subscriptions, leases, .. } = &self.volatile;
+        let own = sessions.get(session.0).into_iter().flat_map(|who| &who.subscriptions);
+        let mut open = own.filter_map(|id| leases.first(subscriptions.get(id.0)?.open));
+        open.any(|it| self.queues.get(it.queue).is_some())
+    }
+
+    /// Gives restored subscriptions the order in which they began at earlier leaders, so that a
+    /// single active consumer keeps its role, and the others their places.
+    pub fn restore_consumer_order(&mut self, all: &[SubscriptionId]) {
+        let mut by_queue = BTreeMap::<_, Vec<_>>::new();
+        for (id, it) in
+            all.iter().filter_map(|id| Some((*id, self.volatile.subscriptions.get(id.0)?)))
+        {
+            by_queue.entry(it.queue).or_default().push((id, it.priority));
+        }
+        for (queue, mut order) in by_queue {
+            let single = self.queues.all.get_mut(&queue).filter(|it| it.policies.single_active);
+            let Some(queue) = single else { continue };
+            order.retain(|(id, _)| queue.consumers.all.contains(id));
+            queue.consumers.all.order_by_key(|id| order.iter().position(|it| it.0 == *id));
+            if queue.policies.queue_type != QueueType::Classic {
+                order.order_by_key(|(_, priority)| std::cmp::Reverse(*priority));
+            }
+            // A consumer that has deliveries is active already.
+            let first = order.first().map(|it| it.0).filter(|_| queue.leased == 0);
+            if let Some((first, active)) = first.zip(queue.consumers.active) {
+                queue.consumers.active = Some(first);
+                self.hold_turn(active);
+                self.offer_turn(first);
+            }
+        }
     }
 
     /// Forgets the unacked deliveries of a session, because the next leader restores them. Their

@@ -13,6 +13,7 @@ use crate::record::Record;
 use crate::refusal::Refusal;
 use crate::setting::definition::Definition;
 use crate::state::volatile::VolatileState;
+use std::collections::BTreeMap;
 
 /// Longest text of a consumer that is kept with a message, in bytes.
 const TEXT_BYTES_MAX: usize = 512;
@@ -407,9 +408,12 @@ impl Engine {
         let left = subscriptions.iter().filter(|(_, it)| sessions.get(it.session).is_none());
         let left = left.filter(|_| self.has_home_format());
         let claims: Vec<Open> = left.flat_map(|(_, it)| leases.iter(it.open)).copied().collect();
+        let earlier: BTreeMap<_, _> =
+            self.volatile.restored_leases.iter().map(|(earlier, it)| (*it, *earlier)).collect();
         for Open { subscription, lease, deadline_ms, .. } in claims {
+            let of_client = earlier.get(&lease).copied().unwrap_or(lease);
             let outcome = Outcome::Ready(ReturnCause::Released);
-            let delay_ms = Some(claim_end_ms(deadline_ms.max(now_ms), lease) - now_ms);
+            let delay_ms = Some(claim_end_ms(deadline_ms.max(now_ms), of_client) - now_ms);
             self.close((subscription, lease), &Closing { outcome, delay_ms, text: "" }, effects);
         }
     }

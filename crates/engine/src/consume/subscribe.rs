@@ -275,13 +275,14 @@ impl Engine {
         if held.credit.messages >= CREDIT_MAX || has_no_memory {
             return Err(Refusal::TooManyDeliveries);
         }
-        let is_draining = volatile.drain == Drain::Paused
-            || volatile.sessions.get(session.0).is_some_and(|who| who.drain != Drain::Off);
+        let who = volatile.sessions.get(session.0);
+        let of_all = if who.is_some_and(|it| it.skips_drain) { Drain::Off } else { volatile.drain };
+        let is_draining = of_all == Drain::Paused || who.is_some_and(|it| it.drain != Drain::Off);
         let leases = &mut volatile.leases;
         let claimed = self.queues.edit(queue, |there| {
             there.note_use(now_ms);
             there.polled_ms = now_ms;
-            let is_busy = volatile.drain != Drain::Off && there.leased > 0;
+            let is_busy = of_all != Drain::Off && there.leased > 0;
             if there.policies.paused || is_purging || is_draining || is_busy {
                 return Err(Refusal::NothingWaiting);
             }

@@ -60,6 +60,13 @@ impl Plan {
         self.recipients.keys().copied().collect()
     }
 
+    /// Returns the shards that are known to have a queue for the message. The others only have
+    /// subscribers, whose keys they match by themselves.
+    pub fn certain_shards(&self) -> ShardSet {
+        let is_certain = |shard: &u16| self.on(*shard).any(|it| matches!(it.0, QUEUE | DELAY));
+        self.recipients.keys().copied().filter(is_certain).collect()
+    }
+
     /// Returns true if this plan has recipients, and not the same ones as `other`.
     pub fn has_other_recipients(&self, other: &Self) -> bool {
         !self.recipients.is_empty() && self.recipients != other.recipients

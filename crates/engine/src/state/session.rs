@@ -75,6 +75,8 @@ pub(crate) struct Session {
     /// Its reader is too slow: nothing is handed over until it has caught up.
     pub(crate) is_stalled: bool,
     pub(crate) drain: Drain,
+    /// Whether a drain of the whole broker leaves it alone, because it resumes at the next leader.
+    pub(crate) skips_drain: bool,
     pub(crate) isolation: Option<Isolation>,
     /// See [`crate::Engine::count_every_return`].
     pub(crate) counts_returns: bool,
@@ -135,6 +137,7 @@ impl Session {
             owned: Vec::new(),
             is_stalled: false,
             drain: Drain::Off,
+            skips_drain: false,
             isolation: None,
             counts_returns: false,
             is_excused: false,

@@ -40,6 +40,8 @@ pub(crate) struct VolatileState {
     pub(crate) sessions: Slab<Session>,
     pub(crate) subscriptions: Slab<Subscription>,
     pub(crate) leases: Leases,
+    /// This run's lease for each one that a client has from an earlier leader.
+    pub(crate) restored_leases: BTreeMap<crate::delivery::Lease, crate::delivery::Lease>,
     /// The sessions that wait for a suspect or hold one.
     pub(crate) isolating: Vec<crate::collections::slab::Key>,
     /// The sessions of workers that have not responded since a lease timed out.

@@ -180,6 +180,6 @@ impl Channel {
         let left = self.shared_prefetch.as_ref().map(|(limit, gets)| {
             u32::from(*limit).saturating_sub(u32::try_from(gets.len()).unwrap_or(u32::MAX))
         });
-        self.session.set_credit(left, None);
+        self.session.set_shared_prefetch(left);
     }
 }

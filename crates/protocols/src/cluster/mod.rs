@@ -1,8 +1,7 @@
 //! The listeners of a cluster node. They outlive its brokers, each of which runs for one term.
 //!
-//! Native, AMQP and MQTT connections are served on the node's [`Home`], so that they survive a
-//! leader change. `forwarding.rs` serves them if the node has no home. HTTP is forwarded per
-//! request (`http/node.rs`), except for a WebSocket that carries one of those three protocols.
+//! Clients are served on the node's [`Home`], so that they survive a leader change. A node without
+//! one forwards them: `forwarding.rs` has native, AMQP and MQTT, and `http/node.rs` has HTTP.
 //!
 //! This module is a part of the `courant` binary, and may change in any release.
 
@@ -108,7 +107,8 @@ impl Listeners {
 
     /// Opens the UDP listener.
     pub fn udp(&self, options: UdpOptions) -> io::Result<Arc<UdpListener>> {
-        let listener = Arc::new(UdpListener::bind(options, Some(Arc::clone(&self.cluster)))?);
+        let cluster = Some(Arc::clone(&self.cluster));
+        let listener = Arc::new(UdpListener::bind(options, cluster, self.home.clone())?);
         let _ = self.udp.set(Arc::clone(&listener));
         Ok(listener)
     }

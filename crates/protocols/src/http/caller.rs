@@ -181,14 +181,22 @@ impl Caller {
     }
 
     /// Starts the session of a WebSocket or an event stream, which is listed as a connection.
-    pub(crate) fn attach(&self, outlet: Box<dyn Outlet>) -> Result<Session, Problem> {
-        let session = self.connection.gate.broker.attach(&self.namespace, &self.principal, outlet);
+    pub(crate) async fn attach(&self, outlet: Box<dyn Outlet>) -> Result<Session, Problem> {
+        let session = self.connection.gate.broker.admit(&self.namespace, &self.principal, outlet);
         session
+            .await
             .inspect(denial::watch)
             .map_err(|refusal| self.not_admitted(refusal, &self.namespace))
     }
 
-    /// Starts a session for this request in any namespace.
+    /// Like [`Self::session_in`], for a route that a cluster node serves on its home.
+    pub(crate) async fn admitted_in(&self, namespace: &str) -> Result<Session, Problem> {
+        let session = self.session_in(namespace)?;
+        session.admitted().await.map_err(|refusal| self.not_admitted(refusal, namespace))?;
+        Ok(session)
+    }
+
+    /// Starts a session for this request in any namespace. Only a leader checks that it exists.
     pub(crate) fn session_in(&self, namespace: &str) -> Result<Session, Problem> {
         let outlet = Box::new(courant::Discard(self.client()));
         let session =
@@ -310,12 +318,12 @@ impl Caller {
     }
 
     /// Starts a session that receives no deliveries.
-    pub(crate) fn session(&self) -> Result<Session, Problem> {
-        self.session_in(&self.namespace)
+    pub(crate) async fn session(&self) -> Result<Session, Problem> {
+        self.admitted_in(&self.namespace).await
     }
 
     /// Returns the connection's cached session, or a new one.
-    pub(crate) fn kept_session(&self) -> Result<Session, Problem> {
+    pub(crate) async fn kept_session(&self) -> Result<Session, Problem> {
         let idle = self.connection.idle.lock().unwrap_or_else(PoisonError::into_inner).take();
         match idle {
             Some(Idle { principal, namespace, session })
@@ -328,7 +336,7 @@ impl Caller {
                 denial::watch(&session);
                 Ok(session)
             }
-            _ => self.session(),
+            _ => self.session().await,
         }
     }
 

@@ -16,7 +16,7 @@ pub(crate) fn routes() -> Router {
 
 async fn metrics(caller: Caller) -> Result<impl IntoResponse, Problem> {
     // Metrics require the same permission as the broker's statistics.
-    caller.session()?.stats().map_err(|refusal| Problem::about(refusal, "metrics"))?;
+    caller.session().await?.stats().map_err(|refusal| Problem::about(refusal, "metrics"))?;
     // This is slow if there are many queues.
     let write = move || {
         let brokers = std::slice::from_ref(&caller.connection.gate.broker);

@@ -4,8 +4,8 @@
 //! `rate.rs` and `caller.rs` (authentication) to its route. `problem.rs` maps errors to statuses.
 //! `v1/` has Courant's routes, which `openapi.rs` describes, and `compat/` has those of other
 //! brokers. `grpc/` has the gRPC service, and `tunnel.rs` carries the other protocols over a
-//! WebSocket. In a cluster, `node.rs` accepts the connections and forwards most requests to the
-//! leader of the shard that `node_home.rs` chooses.
+//! WebSocket. In a cluster, `node.rs` accepts the connections, and `node_place.rs` chooses whether
+//! the node's home or a leader serves a request.
 
 mod annotations;
 mod caller;
@@ -24,8 +24,8 @@ mod memory;
 mod message;
 mod metrics;
 pub(crate) mod node;
-mod node_home;
 mod node_metrics;
+mod node_place;
 mod node_routes;
 mod openapi;
 mod owned;

@@ -1,11 +1,10 @@
 //! The HTTP listener of a cluster node.
 //!
-//! It serves `node_routes.rs` itself and forwards every other request to the leader of its home
-//! shard (`node_home.rs`), so a client's connection survives a leader change. Each client has its
-//! own HTTP/1 connections to the leaders, which therefore know the client's address. They are
-//! in-process for the shards that this node leads. gRPC needs trailers and two-way streams, so its
-//! calls share one HTTP/2 connection to any shard instead. A WebSocket that carries another
-//! protocol goes to the node's [`Home`].
+//! It serves `node_routes.rs` itself, and most other requests on the node's [`Home`]. The rest go to
+//! a leader (`node_place.rs`), as all do if the node has no home. For those, each client has its own
+//! HTTP/1 connections to the leaders, which therefore know the client's address. They are in-process
+//! for the shards that this node leads. gRPC needs trailers and two-way streams, so its forwarded
+//! calls share one HTTP/2 connection to any shard instead.
 
 use super::compat::rabbitmq;
 use super::guard::{self, Allowed};
@@ -14,7 +13,7 @@ use super::problem::Problem;
 use super::rate::Rate;
 use super::serve::{self, Counted, Door, Responder};
 use super::{
-    HttpOptions, Others, ProxyOptions, caller, forwarded, grpc, health, metrics, node_home,
+    HttpOptions, Others, ProxyOptions, caller, forwarded, grpc, health, metrics, node_place,
 };
 use crate::net::acceptor::{Gate, Port, Serve, Work};
 use crate::net::pipe::FORWARDED_CHUNK_BYTES;
@@ -31,7 +30,7 @@ use axum::response::IntoResponse;
 use courant::cluster::{Cluster, Home, Logins, Origin, Route, Tunnel};
 use courant::tasks;
 use courant::{Broker, Refusal, Refused};
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -47,8 +46,11 @@ const STOP_GRACE: Duration = Duration::from_millis(500);
 /// The leader's routes that need neither a login nor TLS.
 const WITHOUT_LOGIN: [&str; 3] = ["/docs", "/openapi.json", "/ping"];
 
-/// The routes on which a WebSocket carries another protocol.
-const TUNNELS: [&str; 3] = ["/courant", "/amqp", "/mqtt"];
+/// The largest body of a forwarded request or response that is kept in case the leader changes.
+const REPEATED_BYTES_MAX: usize = 64 << 10;
+/// The most leaders to which a request is sent, and the pause between two.
+const ATTEMPTS_MAX: u32 = 100;
+const REPEAT_PAUSE: Duration = Duration::from_millis(20);
 
 /// The state that all connections of the listener share.
 pub(crate) struct NodeListener {
@@ -63,7 +65,7 @@ pub(crate) struct NodeListener {
     shared: Rate,
     router: Router,
     current: Current<Door>,
-    /// The node's home, and the adapter for [`TUNNELS`] on it.
+    /// The node's home, and the adapter on it.
     home: Option<(Home, Arc<Door>)>,
 }
 
@@ -96,7 +98,7 @@ impl NodeListener {
         })
     }
 
-    /// Serves [`TUNNELS`] with the adapters of their protocols on a home.
+    /// Serves requests on a home. `others` are the adapters of the other protocols on it.
     pub(crate) fn set_home(&mut self, home: &Home, others: Others) {
         let gate = Gate::on(self.port.clone(), home.broker().clone());
         self.home = Some((home.clone(), self.adapter(gate, others)));
@@ -163,7 +165,11 @@ impl Serve for NodeListener {
                     Origin { protocol: "http".to_owned(), source, is_tls, certified: None };
                 let (node, counted) = (Arc::clone(&self), Arc::new(Mutex::new(counted)));
                 let (links, grpc) = (Mutex::default(), grpc::Link::default());
-                let client = Arc::new(Client { node, origin, counted, links, grpc });
+                let on_home = |(_, door): &(_, Arc<Door>)| {
+                    door.responder(source, Arc::clone(&counted), is_tls)
+                };
+                let home = self.home.as_ref().map(on_home);
+                let client = Arc::new(Client { node, origin, counted, home, links, grpc });
                 Box::new(move |request| Box::pin(Arc::clone(&client).respond(request)))
             };
             serve::serve(stream, source, &self.port, &self.proxy, responder).await;
@@ -180,9 +186,11 @@ struct Client {
     node: Arc<NodeListener>,
     origin: Origin,
     counted: Counted,
+    /// Responds on the node's home.
+    home: Option<Responder>,
     /// The connections to the leaders, each with the shard that it was opened for. An HTTP/2 client
     /// needs one for each concurrent request.
-    links: Mutex<Vec<(Option<u16>, SendRequest<Incoming>)>>,
+    links: Mutex<Vec<(Option<u16>, SendRequest<Body>)>>,
     grpc: grpc::Link,
 }
 
@@ -215,11 +223,7 @@ impl Client {
         let forwarded = if self.lacks_tls(&request) && !WITHOUT_LOGIN.contains(&uri.path()) {
             Err(Refusal::TlsRequired.into())
         } else {
-            let forward = async {
-                let home = node_home::of(&uri, &*self.node.cluster.layout().await?);
-                self.forward(home, TUNNELS.contains(&uri.path()), request).await
-            };
-            forward.await
+            self.respond_with_broker(&uri, request).await
         };
         match (forwarded, management_method) {
             (Ok(response), _) if has_more_metrics && response.status() == StatusCode::OK => {
@@ -233,6 +237,51 @@ impl Client {
         }
     }
 
+    /// `uri` is the rewritten one of the request.
+    async fn respond_with_broker(
+        &self,
+        uri: &Uri,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, Problem> {
+        if node_place::is_for_home(request.method(), uri)
+            && let Some(home) = self.usable_home().await?
+        {
+            return Ok(home(request).await);
+        }
+        let shard = node_place::shard_of_request(uri, &*self.node.cluster.layout().await?);
+        let is_repeatable = matches!(*request.method(), Method::GET | Method::HEAD | Method::PUT)
+            && request.body().size_hint().upper().is_some_and(|it| it <= REPEATED_BYTES_MAX as u64);
+        if !is_repeatable {
+            return self.forward(shard, request.map(Body::new)).await;
+        }
+        let (head, body) = request.into_parts();
+        let body = axum::body::to_bytes(Body::new(body), REPEATED_BYTES_MAX).await;
+        let body =
+            body.map_err(|_| Problem::bad("the request body is incomplete; send it again"))?;
+        let mut attempts = 1;
+        loop {
+            let request = Request::from_parts(head.clone(), Body::from(body.clone()));
+            let forwarded = match self.forward(shard, request).await {
+                Ok(response) => complete(response).await,
+                failed => failed,
+            };
+            let changed = Refusal::LeaderChanged.number();
+            let has_changed = forwarded.as_ref().is_err_and(|it| it.number == changed);
+            if !has_changed || attempts == ATTEMPTS_MAX {
+                return forwarded;
+            }
+            attempts += 1;
+            tokio::time::sleep(REPEAT_PAUSE).await;
+        }
+    }
+
+    /// Returns the way to the node's home, unless it has none that the leaders accept.
+    async fn usable_home(&self) -> Result<Option<&Responder>, Refused> {
+        let Some((home, _)) = &self.node.home else { return Ok(None) };
+        let is_usable = home.is_connected() || home.is_usable().await?;
+        Ok(self.home.as_ref().filter(|_| is_usable))
+    }
+
     async fn respond_to_grpc(&self, request: Request<Incoming>) -> Response<Body> {
         if !grpc::needs_broker(&request) {
             return self.respond_here(request).await;
@@ -240,7 +289,12 @@ impl Client {
         if self.lacks_tls(&request) {
             return Problem::from(Refusal::TlsRequired).into_response();
         }
-        self.grpc.forward(request, || self.open(None)).await.into_response()
+        let limit = grpc::deadline::limit(request.headers());
+        match grpc::deadline::within(limit, async { Ok(self.usable_home().await?) }).await {
+            Ok(Some(home)) => home(request).await,
+            Ok(None) => self.grpc.forward(request, || self.open(None)).await.into_response(),
+            Err(problem) => problem.into_response(),
+        }
     }
 
     /// Returns true if this node requires TLS and the request came without it. The leader may have
@@ -312,17 +366,16 @@ impl Client {
     async fn forward(
         &self,
         shard: Option<u16>,
-        is_tunnel: bool,
-        mut request: Request<Incoming>,
+        mut request: Request<Body>,
     ) -> Result<Response<Body>, Problem> {
         let upgrade = request.extensions_mut().remove::<OnUpgrade>();
         to_http1(&mut request);
         let (mut response, link) = loop {
-            let idle = if is_tunnel { None } else { self.idle_link(shard) };
+            let idle = self.idle_link(shard);
             let is_new = idle.is_none();
             let mut link = match idle {
                 Some(link) => link,
-                None => self.connect(shard, is_tunnel).await?,
+                None => self.connect(shard).await?,
             };
             match link.try_send_request(request).await {
                 Ok(response) => break (response, link),
@@ -333,9 +386,7 @@ impl Client {
                 }
             }
         };
-        if !is_tunnel {
-            self.links.lock().unwrap_or_else(PoisonError::into_inner).push((shard, link));
-        }
+        self.links.lock().unwrap_or_else(PoisonError::into_inner).push((shard, link));
         if let Some(client) =
             upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS)
         {
@@ -352,7 +403,7 @@ impl Client {
         Ok(response.map(Body::new))
     }
 
-    fn idle_link(&self, shard: Option<u16>) -> Option<SendRequest<Incoming>> {
+    fn idle_link(&self, shard: Option<u16>) -> Option<SendRequest<Body>> {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         links.retain(|(_, link)| !link.is_closed());
         let at = links.iter().position(|(to, link)| *to == shard && link.is_ready())?;
@@ -375,15 +426,8 @@ impl Client {
         near
     }
 
-    async fn connect(
-        &self,
-        shard: Option<u16>,
-        is_tunnel: bool,
-    ) -> Result<SendRequest<Incoming>, Problem> {
-        let stream = match self.node.home.as_ref().filter(|_| is_tunnel) {
-            Some((home, door)) if home.is_usable().await? => self.open_here(Arc::clone(door)),
-            _ => self.open(shard).await?,
-        };
+    async fn connect(&self, shard: Option<u16>) -> Result<SendRequest<Body>, Problem> {
+        let stream = self.open(shard).await?;
         let (link, connection) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|_| Refusal::NoLeader)?;
         tasks::spawn(connection.with_upgrades());
@@ -404,8 +448,26 @@ impl Client {
     }
 }
 
+/// Reads a leader's response if it is short, so that a leader change cannot cut it off. Fails if it
+/// is the error of an ending term.
+async fn complete(response: Response<Body>) -> Result<Response<Body>, Problem> {
+    let bytes = response.body().size_hint().upper();
+    if bytes.is_none_or(|it| it > REPEATED_BYTES_MAX as u64) {
+        return Ok(response);
+    }
+    let (head, body) = response.into_parts();
+    let body = axum::body::to_bytes(body, REPEATED_BYTES_MAX).await;
+    let body = body.map_err(|_| Refusal::LeaderChanged)?;
+    let number = || serde_json::from_slice::<serde_json::Value>(&body).ok()?["number"].as_u64();
+    let changed = Some(Refusal::LeaderChanged.number().into());
+    if head.status == StatusCode::SERVICE_UNAVAILABLE && number() == changed {
+        return Err(Refusal::LeaderChanged.into());
+    }
+    Ok(Response::from_parts(head, body.into()))
+}
+
 /// Gives a request the form in which it is sent to the leader.
-fn to_http1(request: &mut Request<Incoming>) {
+fn to_http1(request: &mut Request<Body>) {
     let uri = request.uri().clone();
     if let Some(Ok(host)) = uri.authority().map(|authority| authority.as_str().parse()) {
         request.headers_mut().entry(HOST).or_insert(host);

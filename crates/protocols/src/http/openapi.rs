@@ -190,18 +190,14 @@ fn documented_routes() -> OpenApiRouter {
         overview::history;
         overview::history_of_queue;
         admin::run_admin;
+        sse::of_subscriber;
     }
-}
-
-/// Returns the documented routes with their layers.
-fn api() -> OpenApiRouter {
-    let sent_events = axum::Extension(std::sync::Arc::new(super::v1::sent::SentEvents::default()));
-    documented_routes().merge(routes! { sse::of_subscriber; }.layer(sent_events))
 }
 
 /// The document as JSON. Few brokers are ever asked for it, so it is not written at startup.
 static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
-    let mut document = OpenApiRouter::with_openapi(Api::openapi()).merge(api()).into_openapi();
+    let mut document =
+        OpenApiRouter::with_openapi(Api::openapi()).merge(documented_routes()).into_openapi();
     add_security(&mut document);
     complete(&mut document);
     let mut json = serde_json::to_value(&document).unwrap_or_default();
@@ -211,7 +207,7 @@ static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
 
 pub(crate) fn routes() -> Router {
     let kind = [(CONTENT_TYPE, HeaderValue::from_static("application/json"))];
-    Router::from(api())
+    Router::from(documented_routes())
         .route("/v1/ws", get(websocket::open))
         .route("/openapi.json", get(async move || (kind, DOCUMENT.as_str())))
 }

@@ -35,7 +35,7 @@ pub(super) async fn warning(caller: &Caller, users: &[String]) -> Warning {
 }
 
 async fn find(caller: &Caller, users: &[String]) -> Result<Vec<String>, Problem> {
-    let (mut session, mut found) = (caller.session()?, Vec::new());
+    let (mut session, mut found) = (caller.session().await?, Vec::new());
     for name in users {
         let request = Request::ShowUser { name: name.clone() };
         if let Ok(Answer::User(user)) = session.execute(&request).await {

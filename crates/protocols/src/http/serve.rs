@@ -123,7 +123,12 @@ pub(super) type Responder =
 
 impl Door {
     /// Returns the responder for a new connection.
-    fn responder(self: &Arc<Self>, source: IpAddr, counted: Counted, is_tls: bool) -> Responder {
+    pub(super) fn responder(
+        self: &Arc<Self>,
+        source: IpAddr,
+        counted: Counted,
+        is_tls: bool,
+    ) -> Responder {
         let connection = Arc::new(Connection::new(Arc::clone(&self.gate), source, counted, is_tls));
         let door = Arc::clone(self);
         Box::new(move |request| {

@@ -36,10 +36,12 @@ pub(super) struct Will {
     stored: StoredWill,
 }
 
-/// The versions of the retained messages at the first attempt to publish a will.
+/// The versions of the retained messages that a will may replace: those at the first attempt to
+/// publish it, or those from before the outage that holds it.
 #[derive(Clone, Copy)]
 struct Versions {
     of_all: u64,
+    /// `None` if the topic had no retained message, or if that is not known.
     of_topic: Option<u64>,
 }
 
@@ -118,7 +120,7 @@ impl Will {
     }
 
     /// Returns true, and logs that, if the client is back and the retained message of the topic has
-    /// changed since the first attempt.
+    /// changed since `first`. A client with another ID counts if it has the same will.
     async fn is_outdated(
         &self,
         door: &MqttDoor,
@@ -126,13 +128,37 @@ impl Will {
         first: &mut Option<Versions>,
     ) -> Result<bool, Refusal> {
         let (retained, client_id) = (door.state.retained().await?, &self.stored.client_id);
-        let of_topic = retained.get(topic, door.state.clock().now_ms()).map(|it| it.version());
+        let value = retained.get(topic, door.state.clock().now_ms());
+        let of_topic = value.as_ref().map(|it| it.version());
         let first = first.get_or_insert(Versions { of_all: retained.version(), of_topic });
-        let is_outdated = first.of_topic != of_topic && door.state.client_ids().is_held(client_id);
+        let has_changed = of_topic.map_or(first.of_topic.is_some(), |it| it > first.of_all);
+        let is_back = door.state.client_ids().is_held(client_id)
+            || value.is_some_and(|it| it.is_from_owner_of(&self.stored));
+        let is_outdated = has_changed && is_back;
         if is_outdated {
             tracing::info!(client_id, topic, "skipping a will, because its client is back");
         }
         Ok(is_outdated)
+    }
+
+    /// Returns the versions for a will that an outage holds.
+    async fn versions_before(door: &MqttDoor, version: Option<u64>) -> Option<Versions> {
+        let of_all = version.unwrap_or(door.state.retained().await.ok()?.version());
+        Some(Versions { of_all, of_topic: None })
+    }
+
+    /// Returns true if the will is retained, and [`Self::is_outdated`].
+    async fn is_replaced(&self, door: &MqttDoor, first: &mut Option<Versions>) -> bool {
+        let Some(publish) = self.message().filter(|it| it.0.is_retained) else { return false };
+        self.is_outdated(door, publish.0.topic, first).await == Ok(true)
+    }
+
+    /// Returns the message, and the size of its packet.
+    fn message(&self) -> Option<(Publish<'_>, usize)> {
+        let Read::Packet(packet) = packet::read(&self.stored.packet, PACKET_BYTES_MAX) else {
+            return None;
+        };
+        Some((Publish { id: 0, ..Publish::read(&packet, Version::V5).ok()? }, packet.size))
     }
 
     /// Tries once to publish the will, with the current permissions of its user. The first attempt
@@ -144,13 +170,7 @@ impl Will {
         key: &[u8],
         first: &mut Option<Versions>,
     ) -> Result<(), Refusal> {
-        let Read::Packet(packet) = packet::read(&self.stored.packet, PACKET_BYTES_MAX) else {
-            return Err(Refusal::BadFrame);
-        };
-        let publish = Publish {
-            id: 0,
-            ..Publish::read(&packet, Version::V5).map_err(|_| Refusal::BadFrame)?
-        };
+        let (publish, bytes) = self.message().ok_or(Refusal::BadFrame)?;
         if publish.is_retained && self.is_outdated(door, publish.topic, first).await? {
             return Ok(());
         }
@@ -171,7 +191,7 @@ impl Will {
         let (message, retain) = properties.message(to, &publish);
         let will = WillMessage {
             message,
-            bytes: packet.size,
+            bytes,
             is_for_topic: !publish.topic.starts_with(topic::QUEUE),
             retain,
             version: first.map_or(u64::MAX, |it| it.of_all),
@@ -206,7 +226,7 @@ impl Will {
     /// first attempt has ended, so that the will cannot overwrite what the next connection
     /// publishes.
     pub(super) fn leave(door: &Arc<MqttDoor>, left: LeftWill) {
-        let LeftWill { mut id, stored, principal, id_guard, is_outage } = left;
+        let LeftWill { mut id, stored, principal, id_guard, is_outage, version } = left;
         let now_ms = door.state.clock().now_ms();
         let outage_s = if is_outage { OUTAGE_DELAY_S } else { 0 };
         let after = |s: u32| WillDue { at_ms: now_ms + u64::from(s) * 1000, is_outage };
@@ -217,10 +237,17 @@ impl Will {
             Some(due) => due,
         };
         let (door, will) = (Arc::clone(door), Self { id: None, stored });
-        let reconnect = (due.at_ms > now_ms).then(|| id_guard.leave_will());
+        let mut reconnect = (due.at_ms > now_ms).then(|| id_guard.leave_will());
         let mut id_guard = reconnect.is_none().then_some(id_guard);
         tasks::spawn(async move {
-            let mut tries = TRIES_MAX;
+            let (mut tries, mut first) = (TRIES_MAX, None);
+            if due.is_outage {
+                first = Self::versions_before(&door, id.version_when_due().or(version)).await;
+                // The next leader would know only the messages that are retained from now on.
+                if will.is_replaced(&door, &mut first).await {
+                    (tries, reconnect) = (0, None);
+                }
+            }
             if let Some(reconnect) = reconnect {
                 let delay = tokio::time::sleep(Duration::from_millis(due.at_ms - now_ms));
                 id = will.store_due(&door, id, due).await.unwrap_or(id);
@@ -238,7 +265,6 @@ impl Will {
             let client_id = &*will.stored.client_id;
             // The shards that have accepted one attempt skip the later ones.
             let key = RandomState::new().hash_one(client_id).to_le_bytes();
-            let mut first = None;
             while tries > 0 {
                 let published = will.publish(&door, principal.as_ref(), &key, &mut first).await;
                 drop(id_guard.take());
@@ -294,6 +320,7 @@ impl Handler {
             principal: Some(Arc::clone(&self.principal)),
             id_guard: self.id_guard.take()?,
             is_outage: self.session.outbox().is_cut_off(),
+            version: None,
         })
     }
 }
@@ -302,6 +329,7 @@ impl Handler {
 pub(super) async fn recover(door: &Arc<MqttDoor>) -> Result<(), Refusal> {
     let (wills, client_ids) = (door.state.wills().await?, door.state.client_ids());
     let all = wills.recover().await?;
+    let version = Some(door.state.retained().await?.version());
     // A crash can interrupt the replacement of a record.
     let dated = all.iter().enumerate().filter(|(_, (id, _))| id.due().is_some());
     let last: HashMap<_, _> = dated.map(|(at, (_, it))| (it.client_id.clone(), at)).collect();
@@ -313,7 +341,7 @@ pub(super) async fn recover(door: &Arc<MqttDoor>) -> Result<(), Refusal> {
         let id_guard = client_ids.take(&stored.client_id, &stored.user).await?;
         let principal = door.door.gate.broker.principal(&stored.user);
         let is_outage = door.state.is_replicated();
-        Will::leave(door, LeftWill { id, stored, principal, id_guard, is_outage });
+        Will::leave(door, LeftWill { id, stored, principal, id_guard, is_outage, version });
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Forwards batches from a follower to the leader of a cluster.
+//! Sends a follower's counts to the leader of a cluster, and its batches if it has no home.
 //!
 //! A frame is a kind, a 32-bit big-endian length and a payload: PUB commands, or the follower's
 //! counts as JSON. The leader responds with one byte for each frame, once its messages are

@@ -1,9 +1,10 @@
 //! Publishing over UDP, as specified in `docs/reference/protocols/udp.md`.
 //!
 //! A thread reads the socket and never waits for the broker (`receive.rs`). It passes batches of
-//! valid commands to a task, which publishes them (`publish.rs`) or, on a follower, forwards
-//! them to the leader (`forward.rs`). A node that leads several shards publishes through one of
-//! them, which keeps the messages in order. The listener never sends a datagram.
+//! valid commands to a task, which publishes them (`publish.rs`). A cluster node does that on its
+//! home, and sends only its counts to a leader (`forward.rs`). A node without a home publishes
+//! through one of the shards that it leads, or else forwards the messages too. The listener never
+//! sends a datagram.
 
 mod counters;
 mod forward;
@@ -15,7 +16,7 @@ mod uncommitted;
 use crate::net::proxy::TrustedProxies;
 use counters::{Cause, Counters};
 use courant::Broker;
-use courant::cluster::{Cluster, Tunnel};
+use courant::cluster::{Cluster, Home, Tunnel};
 use courant::tasks;
 use forward::Forwarder;
 use publish::Publisher;
@@ -99,16 +100,17 @@ struct Shared {
 
 /// Publishes the datagrams that arrive on a port. Requires a tokio runtime.
 pub fn listen(broker: Broker, options: UdpOptions) -> io::Result<UdpListener> {
-    let listener = UdpListener::bind(options, None)?;
+    let listener = UdpListener::bind(options, None, None)?;
     listener.set_broker(0, Some(broker));
     Ok(listener)
 }
 
 impl UdpListener {
-    /// Opens the socket without a broker. Until it has one, it forwards to the cluster's leader.
+    /// Opens the socket without a broker.
     pub(crate) fn bind(
         mut options: UdpOptions,
         cluster: Option<Arc<dyn Cluster>>,
+        home: Option<Home>,
     ) -> io::Result<Self> {
         let socket = receive::bind(options.address)?;
         options.address = socket.local_addr()?;
@@ -121,7 +123,7 @@ impl UdpListener {
         let thread = std::thread::Builder::new().name("courant-udp".to_owned());
         thread.spawn(move || receive::run(socket, reader, &batches))?;
         let (running, is_running) = watch::channel(());
-        let delivering = deliver(waiting, Arc::clone(&shared), cluster);
+        let delivering = deliver(waiting, Arc::clone(&shared), cluster, home);
         let publishing = tasks::spawn(async move {
             delivering.await;
             drop(is_running);
@@ -181,10 +183,11 @@ async fn deliver(
     mut batches: mpsc::Receiver<Batch>,
     shared: Arc<Shared>,
     cluster: Option<Arc<dyn Cluster>>,
+    home: Option<Home>,
 ) {
     let mut brokers = shared.broker.subscribe();
     let mut forwarder = cluster.map(|cluster| Forwarder::new(cluster, &shared));
-    let mut publisher = None;
+    let (mut publisher, mut on_home) = (None, home.as_ref().map(|it| Publisher::on(it, &shared)));
     brokers.mark_changed();
     loop {
         let following = forwarder.as_mut().filter(|_| publisher.is_none());
@@ -202,9 +205,26 @@ async fn deliver(
                 continue;
             }
             () = Publisher::next_commit(publisher.as_mut()) => continue,
+            () = Publisher::next_commit(on_home.as_mut()) => continue,
             batch = batches.recv() => batch,
         };
         let Some(batch) = batch else { break };
+        if let Some((home, on_home)) = home.as_ref().zip(on_home.as_mut()) {
+            match if home.is_connected() { Ok(true) } else { home.is_usable().await } {
+                Ok(true) => {
+                    on_home.publish(&batch.commands).await;
+                    continue;
+                }
+                Ok(false) => {}
+                Err(_) => {
+                    // The others have waited for as long.
+                    let more = std::iter::from_fn(|| batches.try_recv().ok()).take(BATCHES_MAX);
+                    let count = batch.messages + more.map(|it| it.messages).sum::<u64>();
+                    shared.counters.dropped(Cause::NoLeader, count, String::new);
+                    continue;
+                }
+            }
+        }
         if publisher.is_none()
             && let Some(forwarder) = &mut forwarder
             && forwarder.send(&batch).await
@@ -218,7 +238,7 @@ async fn deliver(
             None => shared.counters.dropped(Cause::NoLeader, batch.messages, String::new),
         }
     }
-    if let Some(publisher) = &mut publisher {
+    for publisher in publisher.iter_mut().chain(&mut on_home) {
         publisher.all_commits().await;
     }
 }

@@ -5,6 +5,7 @@ use super::uncommitted::Uncommitted;
 use super::{PROTOCOL, Shared};
 use crate::native::text::publish::{add_message, destination_of, message};
 use crate::publish::{self, Batch, Scratch};
+use courant::cluster::Home;
 use courant::mode::OnBlockingQueue;
 use courant::{
     Broker, Client, ConfirmLevel, EmbeddedSession, Outgoing, Principal, Published, Refusal, Refused,
@@ -31,6 +32,12 @@ impl Publisher {
     pub(super) fn current(shared: &Arc<Shared>, is_forwarded: bool) -> Option<Self> {
         let broker = shared.broker.borrow().clone()?;
         Some(Self { broker, shared: Arc::clone(shared), is_forwarded, open: None })
+    }
+
+    /// Returns a publisher that continues through a leader change.
+    pub(super) fn on(home: &Home, shared: &Arc<Shared>) -> Self {
+        let (broker, shared) = (home.broker().clone(), Arc::clone(shared));
+        Self { broker, shared, is_forwarded: false, open: None }
     }
 
     /// Publishes or counts every message. This waits only for capacity in the write-ahead log, for

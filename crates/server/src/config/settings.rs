@@ -219,6 +219,7 @@ pub(crate) struct Settings {
     /// The number of replicas of each shard other than shard 0.
     #[default(3)]
     pub(crate) cluster_replicas: u64,
+    pub(crate) cluster_split_commits: bool,
     pub(crate) failover: Failover,
     /// The collector of OpenTelemetry; empty if there is none.
     pub(crate) otel_endpoint: String,

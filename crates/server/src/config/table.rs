@@ -239,13 +239,17 @@ pub(crate) const OPTIONS: &[Row] = options! {
         "Number of nodes that store each shard: 3 or 5, and not 4. Shard 0 is on every \
          node, so this has no effect with one shard. It cannot change once the cluster has \
          several shards";
+    Reload "cluster.split_commits" => Switch(cluster_split_commits),
+        "Commit a transaction that spans shards in parts, as for AMQP, instead of rejecting it. \
+         Its acks come last, so a failure can repeat its messages, but cannot lose them";
     Restart "cluster.election_timeout" =>
         Time(failover.election_timeout, Duration::from_millis(500), Duration::from_mins(1)),
-        "Time for one round of an election. A failover takes about 2.5 times as long, and a \
-         disk counts as stalled after 3 times as long. Use the same value on all nodes";
+        "Time for one round of an election. A failover takes about 2.5 times as long, a disk \
+         counts as stalled after 3 times, and a silent node as lost after 8 times as long. Use \
+         the same value on all nodes";
     Restart "cluster.keep_connections" => Switch(failover.keep_connections),
         "Keep this node's connections open through a leader change. If it is off, the \
-         node forwards them to the leader, and does not raise the storage format";
+         node forwards them to the leader";
     Restart "cluster.transient_queues" => TransientQueues(failover.transient_queues),
         "Where this node's clients keep transient queues: `replicated` survives a leader \
          change, and `memory` is faster but closes the connections that use them";

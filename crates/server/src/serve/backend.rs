@@ -287,6 +287,7 @@ fn configure(broker: &Broker, settings: &Settings) {
     broker.set_limits(settings.limits());
     broker.set_live_wait(settings.limits_live_wait);
     broker.set_auto_declare(settings.native_auto_declare);
+    broker.set_split_commits(settings.cluster_split_commits);
     broker.persistent().set_session_limits(settings.mqtt_session_limits());
 }
 

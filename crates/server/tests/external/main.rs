@@ -17,6 +17,7 @@ mod namespace;
 mod netcat;
 mod nginx;
 mod otel;
+mod php;
 mod promtool;
 mod sql_drivers;
 mod sql_outages;

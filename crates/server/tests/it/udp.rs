@@ -145,7 +145,7 @@ fn unsafe_settings_are_rejected() {
 }
 
 #[test]
-fn a_follower_forwards_messages_and_counts_across_a_leader_change() {
+fn a_follower_reports_its_counts_and_loses_nothing_at_a_leader_change() {
     let mut cluster = Cluster::launched(3, |node| {
         node.set("COURANT_UDP_ADDRESS", &node.addresses.native.clone());
     });
@@ -161,15 +161,15 @@ fn a_follower_forwards_messages_and_counts_across_a_leader_change() {
     until("it is committed", || {
         explain(&mut cluster.client(leader), "q").unwrap().contains("1 ready message")
     });
-    cluster.kill_leader();
+    cluster[leader].kill();
+    socket.send(b"PUB queue:q 1\nb\n").unwrap();
     cluster.leader();
     let mut seen = Vec::new();
     until("the new leader publishes", || {
-        socket.send(b"PUB queue:q 1\nb\n").unwrap();
         seen.extend(bodies(&cluster.client(follower).drain("q").unwrap()));
         seen.len() > 1
     });
-    assert_eq!(seen[..2], ["a", "b"]);
+    assert_eq!(seen, ["a", "b"]);
 }
 
 #[test]

@@ -152,6 +152,13 @@ impl MqttClient {
 
     /// Publishes at `QoS` 1 or 2, and waits for PUBACK or PUBREC. Returns false after an error.
     pub(crate) async fn publish(&mut self, message: &Message, id: u16) -> Result<bool, Lost> {
+        self.post(message, id);
+        let kind = if message.qos == 1 { PacketKind::PubAck } else { PacketKind::PubRec };
+        Ok(self.response(kind, "PUBLISH").await?.get(2).is_none_or(|reason| *reason < 0x80))
+    }
+
+    /// Sends a message without waiting for its ack.
+    pub(crate) fn post(&mut self, message: &Message, id: u16) {
         let Message { topic, body, qos, is_retained, is_duplicate } = message;
         trace::line(
             &self.id,
@@ -163,8 +170,6 @@ impl MqttClient {
         self.put_properties(&mut bytes);
         bytes.extend(body.as_bytes());
         self.send(0x30 | u8::from(*is_duplicate) << 3 | qos << 1 | u8::from(*is_retained), &bytes);
-        let kind = if *qos == 1 { PacketKind::PubAck } else { PacketKind::PubRec };
-        Ok(self.response(kind, "PUBLISH").await?.get(2).is_none_or(|reason| *reason < 0x80))
     }
 
     /// Completes a publish at `QoS` 2.

@@ -15,7 +15,7 @@ use crate::client::mqtt::{Message, MqttClient};
 use crate::client::{Lost, check_patience};
 use crate::host::{now_ms, sleep_ms};
 use crate::plan::{Draw, Feature};
-use crate::rules::{Exception, Rule};
+use crate::rules::Rule;
 use crate::trace;
 use crate::world::faults::FaultKind;
 
@@ -89,6 +89,8 @@ struct Running<'a> {
     expected: BTreeMap<String, Expected>,
     /// The acknowledged readings, in order.
     readings: Vec<String>,
+    /// The wills of the connections that have sent DISCONNECT during a fault, each with its time.
+    clean_ends: Vec<(String, u64)>,
 }
 
 impl Running<'_> {
@@ -172,8 +174,8 @@ impl Running<'_> {
             |it: FaultKind| it.ends_brokers() || it.is_alarm() || it == FaultKind::SlowDisk;
         if !incidents.has_any_since(start_ms, delays) {
             self.expect_will((!is_clean).into(), (!is_clean).into());
-        } else if is_clean && self.script.has_wills {
-            trace::excuse(Exception::WillAfterDisconnect);
+        } else if is_clean {
+            self.clean_ends.push((self.status("offline").body, start_ms));
         }
     }
 
@@ -219,6 +221,14 @@ impl Running<'_> {
                 trace::reach(Feature::Wills);
             }
         }
+        for (will, ms) in &self.clean_ends {
+            let (world, server) = (self.stage.world, self.device.server);
+            let may_be_lost =
+                world.incidents.may_disconnect(world.server_of(server), *ms, |_| true);
+            if !may_be_lost && received.iter().any(|it| it.body == *will) {
+                trace::fail(Rule::Equality, &format!("{will} has followed a DISCONNECT"));
+            }
+        }
         let online = self.status("online");
         let last = received.iter().rfind(|it| it.topic == online.topic && !it.is_duplicate);
         let has_seen = received.iter().any(|it| it.body == online.body && !it.is_duplicate);
@@ -259,7 +269,7 @@ pub(super) async fn run(stage: &Stage, script: &Script) {
         script.devices.iter().enumerate().map(start)
     {
         let client = MqttClient::new(world, &name, server, is_v5, is_persistent);
-        let (connections, expected, readings) = Default::default();
+        let (connections, expected, readings, clean_ends) = Default::default();
         devices.push(Running {
             stage,
             script,
@@ -269,6 +279,7 @@ pub(super) async fn run(stage: &Stage, script: &Script) {
             connections,
             expected,
             readings,
+            clean_ends,
         });
     }
     let work = async {

@@ -28,6 +28,7 @@ const TEST: &[&str] = &["test", "--locked", "--workspace", "--no-fail-fast"];
 // The longest tests have a step of their own. These are parts of their names.
 const RESUMING: &[&str] = &[
     "cluster::resuming::amqp_clients_",
+    "cluster::resuming::http::clients_",
     "cluster::resuming::mqtt::messages_",
     "cluster::resuming::rpc_clients_",
     "cluster::resuming::transactions::",
@@ -175,6 +176,16 @@ const TIMED: &[Step] = &[
         name: "cluster-shards",
         about: "60 kills, 30 partitions and disk faults on 3 and 5 nodes with 6 shards",
         run: |_| campaign("cluster --shards 6 --kills 60 --partitions 30 --others 34 --rolling 2"),
+    },
+    Step {
+        name: "cluster-slow",
+        about: "kills and network faults with an election timeout of 5 s, with 1 and 6 shards",
+        run: |_| {
+            let faults = "--kills 6 --partitions 4 --others 0 --stalls 0 --breaks 12 --rolling 1";
+            let line = |shards| format!("cluster --election-timeout 5 --shards {shards} {faults}");
+            campaign(&line(1))?.whole()?;
+            campaign(&line(6))
+        },
     },
 ];
 

@@ -18,6 +18,7 @@ use crate::platform::tasks;
 use crate::session::local::outcome_log::home_record;
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
+use courant_engine::collections::OrderBy as _;
 use courant_engine::{Engine, Home, HomeChange, Record, Refusal};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
@@ -162,6 +163,9 @@ impl Homes {
         let _ = self.shard().update(|state| {
             // The previous leader may have confirmed a purge without logging its removals.
             while state.engine.work(now_ms, &mut state.effects) {}
+            let mut consumers = std::mem::take(&mut state.restored_consumers);
+            consumers.order_by_key(|(order, _)| *order);
+            state.engine.restore_consumer_order(&Vec::from_iter(consumers.iter().map(|it| it.1)));
             state.is_resuming = false;
         });
         self.shard().enter(Phase::Serving);

@@ -13,7 +13,7 @@ use courant_engine::{Cause, Engine, Refusal, SessionId};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// The buffer that an idle link keeps.
 pub(super) const KEPT_BYTES: usize = 512;
@@ -34,12 +34,19 @@ struct OnStream {
     phase: watch::Receiver<Phase>,
     /// Whether the link continues at the next leader.
     is_kept: AtomicBool,
+    /// Limits the links of the home that stay only for their claims.
+    claim_places: Arc<Semaphore>,
 }
 
 impl Window {
     /// Returns the window of a home's link.
-    pub(super) fn on_stream(writer: Arc<Writer>, link: u64, phase: watch::Receiver<Phase>) -> Self {
-        let shared = Some(OnStream { link, phase, is_kept: AtomicBool::new(false) });
+    pub(super) fn on_stream(
+        writer: Arc<Writer>,
+        link: u64,
+        phase: watch::Receiver<Phase>,
+        claim_places: Arc<Semaphore>,
+    ) -> Self {
+        let shared = Some(OnStream { link, phase, is_kept: AtomicBool::new(false), claim_places });
         Self { writer, shared, passed: AtomicU64::new(0) }
     }
 
@@ -49,6 +56,11 @@ impl Window {
             Some(it) => stream::send(&self.writer, it.link, frames),
             None => self.writer.append(|out| out.extend_from_slice(frames)),
         }
+    }
+
+    /// Returns the right of a home's link to stay for its claims, unless too many do.
+    pub(super) fn place_for_claims(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.shared.as_ref()?.claim_places).try_acquire_owned().ok()
     }
 
     /// Makes [`Self::end`] do nothing, so that the home keeps the link.

@@ -25,6 +25,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
+/// The first and the longest pause between two checks whether the claims of a link have ended.
+const CLAIM_CHECK_MIN: Duration = Duration::from_millis(50);
+const CLAIM_CHECK_MAX: Duration = Duration::from_secs(2);
+
 pub(super) struct Server {
     end: LinkEnd,
     requests: Requests,
@@ -51,11 +55,14 @@ impl Server {
     /// Serves the link until it ends, and then ends the session.
     pub(super) async fn serve(mut self) {
         let outbox = Arc::clone(self.end.session.outbox());
-        let ending = tokio::select! {
+        let mut ending = tokio::select! {
             biased;
             () = outbox.closed() => None,
             ending = self.run() => ending,
         };
+        if ending == Some(Ending::Leave) && self.keep_claims().await && self.resumes_elsewhere() {
+            ending = None;
+        }
         outbox.flush();
         let local = self.end.session.local();
         let principal = local.shard.lock().engine.principal_of(local.id).map(|it| it.0);
@@ -74,6 +81,26 @@ impl Server {
         self.unlink().await;
         self.end.end_mqtt_client(principal, is_outage).await;
         outbox.release();
+    }
+
+    /// Keeps the link of a client that has left while it has claims, so that its home can restore
+    /// them at the next leader. Returns true if it still has some.
+    async fn keep_claims(&mut self) -> bool {
+        let Some(_place) = self.requests.window.place_for_claims() else { return false };
+        self.end.session.exempt_from_limits();
+        let ShardSession { shard, id, outbox, .. } = self.end.session.local();
+        let mut pause = CLAIM_CHECK_MIN;
+        while shard.lock().engine.holds_deliveries(*id) {
+            tokio::select! {
+                biased;
+                () = outbox.closed() => return true,
+                next = self.requests.next() => if next.is_none() {
+                    return true;
+                },
+                () = sleep(pause) => pause = CLAIM_CHECK_MAX.min(2 * pause),
+            }
+        }
+        false
     }
 
     /// Returns true if the term is ending, and the next leader will continue the session.

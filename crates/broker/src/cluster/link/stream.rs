@@ -22,7 +22,7 @@ use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, interval, interval_at};
 
@@ -30,6 +30,8 @@ use tokio::time::{Instant, interval, interval_at};
 const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 /// How often a home learns which connections have lost their last exclusive queue.
 const QUEUE_USE_INTERVAL: Duration = Duration::from_secs(1);
+/// The most links of a home that stay for their claims. Further claims are left to the leader.
+const CLAIM_LINKS_MAX: usize = 8_192;
 
 /// The type and the contents of each frame from a home.
 pub(super) type Frames = mpsc::UnboundedReceiver<(u8, Bytes)>;
@@ -40,6 +42,7 @@ pub(super) struct Links {
     home: u64,
     transient_queues: TransientQueues,
     writer: Arc<Writer>,
+    claim_places: Arc<Semaphore>,
     sessions: HashMap<u64, SessionId>,
     /// Passes requests to the future of each link.
     requests: HashMap<u64, mpsc::Sender<Bytes>>,
@@ -58,13 +61,14 @@ impl Links {
     pub(super) fn new(broker: Broker, open: &Open, writer: Arc<Writer>) -> Self {
         let Open { home, transient_queues, .. } = *open;
         let (sessions, requests, servers) = Default::default();
-        Self { broker, home, transient_queues, writer, sessions, requests, servers }
+        let claim_places = Arc::new(Semaphore::new(CLAIM_LINKS_MAX));
+        Self { broker, home, transient_queues, writer, claim_places, sessions, requests, servers }
     }
 
     /// Starts the session of a link, or tells the home why it cannot.
     fn attach(&mut self, id: u64, hello: &Hello) -> Option<Attached> {
         let (writer, phase) = (Arc::clone(&self.writer), self.broker.shard().phase.subscribe());
-        let window = Arc::new(Window::on_stream(writer, id, phase));
+        let window = Arc::new(Window::on_stream(writer, id, phase, Arc::clone(&self.claim_places)));
         let first = hello.beside.and_then(|first| self.sessions.get(&first).copied());
         let attach = |outlet| self.broker.attach_for_home(hello, first, outlet);
         let mut session = match LinkOutlet::attach(&window, hello, attach) {

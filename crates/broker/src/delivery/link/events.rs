@@ -5,7 +5,7 @@
 //! deliveries as it does for any slow client.
 
 use super::frame::{Fields, Reader, WINDOW_STEP_BYTES, event, request};
-use super::{Shared, decode};
+use super::{Shared, State, decode};
 use crate::delivery::body::{Bodies, Placed, Source, encode_stored};
 use crate::delivery::joint::Part;
 use crate::delivery::outbox::Outbox;
@@ -85,7 +85,11 @@ fn handle_all(link: &Shared, frames: &Bytes) -> Option<()> {
     }
     runs.deliver(link);
     send_live(outbox, &mut live);
-    send_auto_acks(link);
+    {
+        let state = &mut *link.state.lock();
+        send_auto_acks(link, state);
+        state.note_usage();
+    }
     if has_replies {
         link.news.notify_waiters();
     }
@@ -118,8 +122,7 @@ fn note(link: &Shared, kind: u8, mut fields: Fields<'_>) -> Option<()> {
 }
 
 /// Acks the deliveries for which the client sends no acks, unless it can no longer get them.
-fn send_auto_acks(link: &Shared) {
-    let state = &mut *link.state.lock();
+fn send_auto_acks(link: &Shared, state: &mut State) {
     let handles = state.journal.as_mut().map(|it| std::mem::take(&mut it.auto_acks));
     let is_open =
         !state.is_ended && link.outbox.as_ref().is_some_and(|it| !it.is_closed() && !it.is_gone());
@@ -201,11 +204,17 @@ impl Runs {
 
     fn deliver(&mut self, link: &Shared) {
         let Some(bodies) = self.bodies.take() else { return };
-        let (batch, mut start) = (bodies.seal(), 0);
+        let (source, mut start) = (Source::Memory(bodies.seal()), 0);
         for (tag, count) in self.tags.drain(..) {
             let run = &mut self.placed[start..start + count];
-            link.with_journal(|journal| journal.note_deliveries(tag, run));
-            link.outbox.as_ref().inspect(|it| it.deliver(tag, Source::Memory(batch.clone()), run));
+            let is_held = {
+                let state = &mut *link.state.lock();
+                state.journal.iter_mut().for_each(|journal| journal.note_deliveries(tag, run));
+                state.hold(tag, &source, run)
+            };
+            if let Some(outbox) = link.outbox.as_ref().filter(|_| !is_held) {
+                outbox.deliver(tag, source.clone(), run);
+            }
             start += count;
         }
         self.placed.clear();

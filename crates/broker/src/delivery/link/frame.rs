@@ -125,6 +125,8 @@ pub(crate) mod event {
     pub(crate) const TAKEN_OVER: u8 = 15;
     /// What the session holds for an MQTT client.
     pub(crate) const MQTT_CLIENT: u8 = 16;
+    /// The seq of a delivery, and the `Verdict` with which another session extends or snoozes it.
+    pub(crate) const VERDICT: u8 = 17;
 }
 
 /// Appends a frame.

@@ -30,7 +30,9 @@ pub(crate) struct Hello {
     pub(crate) beside: Option<u64>,
     /// Whether the leader lists and limits the session as a connection.
     pub(crate) is_connection: bool,
-    /// The results of such a connection's handshake, as JSON.
+    /// Whether it only counts toward the session limits, as one for HTTP requests does.
+    pub(crate) is_request: bool,
+    /// The results of a connection's handshake, as JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) handshake: Option<std::sync::Arc<str>>,
 }

@@ -47,6 +47,9 @@ pub(crate) struct Unacked {
     pub(crate) attempt: u16,
     /// Whether the client has snoozed it, so that another consumer may have it already.
     pub(crate) is_snoozed: bool,
+    /// Whether it counts toward the session's prefetch limit.
+    #[serde(skip)]
+    is_open: bool,
 }
 
 /// The subscription or the claim that a delivery belongs to.
@@ -120,6 +123,8 @@ pub(super) struct Journal {
     /// Each delivery with its position in the order of arrival.
     unacked: BTreeMap<(u64, QueueId), (u64, Unacked)>,
     delivered: u64,
+    /// The number of those that count toward the session's prefetch limit.
+    open: usize,
     requests: VecDeque<Unretired>,
     seen_up_to: u64,
     /// While the stream's connection is broken, the last request that can have left this node.
@@ -192,6 +197,18 @@ impl Journal {
         !self.requests.is_empty()
     }
 
+    pub(super) fn has_request(&self, id: u64) -> bool {
+        self.requests.iter().any(|it| it.id == id)
+    }
+
+    pub(super) fn is_subscribed(&self, tag: Tag) -> bool {
+        self.subscriptions.get(&tag).is_some_and(|it| !it.description.is_empty())
+    }
+
+    pub(super) fn open_deliveries(&self) -> usize {
+        self.open
+    }
+
     /// Returns true if the link neither waits for the shard nor holds anything of its queues.
     pub(super) fn is_idle(&self) -> bool {
         !(self.queue_use.transient || self.queue_use.exclusive || self.has_unacked())
@@ -238,7 +255,10 @@ impl Journal {
         let key = (handle.seq, holder.queue);
         let first = if matches!(selector, Selector::UpTo(_)) { (0, QueueId(0)) } else { key };
         let is_ended = |_: &_, (at, it): &mut (u64, Unacked)| {
-            it.holder.number == holder.number && *at <= last && visit(it)
+            let was_open = it.is_open;
+            let is_ended = it.holder.number == holder.number && *at <= last && visit(it);
+            self.open -= usize::from(was_open && (is_ended || !it.is_open));
+            is_ended
         };
         self.unacked.extract_if(first..=key, is_ended).for_each(drop);
     }
@@ -248,9 +268,21 @@ impl Journal {
         for selector in ended {
             // An ack usually ends the oldest delivery, which needs no search.
             match self.unacked.first_entry() {
-                Some(it) if *selector == Selector::One(it.get().1.handle) => drop(it.remove()),
+                Some(it) if *selector == Selector::One(it.get().1.handle) => {
+                    self.open -= usize::from(it.remove().1.is_open);
+                }
                 _ => self.visit(*selector, |_| true),
             }
+        }
+    }
+
+    /// Frees the prefetch slots of deliveries whose end has yet to be committed.
+    pub(super) fn note_ended(&mut self, ended: &[Selector]) {
+        for selector in ended {
+            self.visit(*selector, |it| {
+                it.is_open = false;
+                false
+            });
         }
     }
 
@@ -286,11 +318,14 @@ impl Journal {
 
     fn hold(&mut self, holder: Holder, handle: Handle, attempt: u16) {
         self.delivered += 1;
-        let unacked = Unacked { holder, handle, attempt, is_snoozed: false };
-        self.unacked.insert((handle.seq, holder.queue), (self.delivered, unacked));
+        let is_open = holder.number > 0 && !holder.is_auto;
+        let unacked = Unacked { holder, handle, attempt, is_snoozed: false, is_open };
+        let mut gone = self.unacked.insert((handle.seq, holder.queue), (self.delivered, unacked));
         if self.unacked.len() > UNACKED_MAX {
-            self.unacked.pop_first();
+            gone = self.unacked.pop_first().map(|it| it.1);
         }
+        self.open += usize::from(is_open);
+        self.open -= usize::from(gone.is_some_and(|it| it.1.is_open));
         self.auto_acks.extend(holder.is_auto.then_some(handle));
     }
 
@@ -317,6 +352,14 @@ impl Journal {
                 let holder = Holder::read(0, &mut fields)?;
                 let handle = Handle { seq: fields.u64()?, lease: Lease(fields.u64()?) };
                 self.hold(holder, handle, fields.u16()?);
+            }
+            event::VERDICT => {
+                let (seq, verdict) = super::decode(fields.0)?;
+                let selector = self.with_lease(Selector::Message(seq));
+                self.note_verdict(selector, verdict);
+                if matches!(verdict, Verdict::Snooze(_)) {
+                    self.forget(&[selector]);
+                }
             }
             event::BLOCKED => self.blocked = fields.u64()?,
             event::PAUSED => self.is_paused = true,

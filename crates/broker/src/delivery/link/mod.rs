@@ -10,11 +10,13 @@
 //! - `events.rs` passes deliveries and notifications on to the client's outbox.
 //! - `stream.rs` carries the links of a node's home, and `journal.rs` has the state of each.
 //! - `line.rs` continues such a stream after a break.
+//! - `held.rs` holds the deliveries for which a client has no room.
 
 pub(crate) mod arguments;
 mod call;
 mod events;
 pub(crate) mod frame;
+pub(crate) mod held;
 mod hello;
 pub(crate) mod journal;
 pub(crate) mod line;
@@ -106,6 +108,7 @@ struct State {
     formats: HashMap<Tag, Arc<dyn LiveFormat>>,
     /// Set for the link of a node's home, which does not use its own writer.
     journal: Option<Box<Journal>>,
+    held: Option<Box<held::Held>>,
     /// Whether the client is still in its handshake, which reports a failure itself.
     is_quiet: bool,
     /// The stake that the other end has been told.
@@ -114,6 +117,8 @@ struct State {
     /// The ID in the last `BLOCKED` event, unless the journal keeps it.
     blocked: u64,
     is_ended: bool,
+    /// Whether the session has ended with [`Ending::Leave`], so that its link may stay for long.
+    has_left: bool,
     failure: Option<Refusal>,
 }
 
@@ -286,7 +291,9 @@ impl Link {
 
     /// Notes that the end of these deliveries has been committed.
     pub(crate) fn forget(&self, ended: &[Selector]) {
-        self.0.with_journal(|journal| journal.forget(ended));
+        let state = &mut *self.0.state.lock();
+        state.journal.iter_mut().for_each(|journal| journal.forget(ended));
+        state.note_usage();
     }
 
     /// Sends a frame that begins with a new ID, and expects a reply.
@@ -328,6 +335,7 @@ impl Link {
     pub(crate) fn end(&self, ending: Ending) {
         let state = &mut *self.0.state.lock();
         if !std::mem::replace(&mut state.is_ended, true) {
+            state.has_left = ending == Ending::Leave;
             self.0.send(state, request::END, Retire::Answered, |out, _| out.push(ending as u8));
             self.0.writer.close();
         }
@@ -391,6 +399,10 @@ impl Shared {
         };
         let mut frame = Vec::with_capacity(64);
         put(&mut frame, kind, |out| write(out, id));
+        if let (Some(held), Retire::Committed(ended)) = (&state.held, &retire) {
+            journal.note_ended(ended);
+            held.news.notify_one();
+        }
         journal.send(id, retire, frame);
         if is_settling {
             self.follow_acks(state);
@@ -466,10 +478,11 @@ impl Shared {
         if state.failure.is_some() {
             return;
         }
+        let is_admitting = self.shard == 0 && state.journal.is_some();
         let refusal = match refusal {
             Refusal::Closing => Refusal::LeaderChanged,
             // The home has the namespace, so its creation is waiting for an unavailable shard.
-            Refusal::NoSuchNamespace if self.outbox.is_some() && !state.is_quiet => {
+            Refusal::NoSuchNamespace if self.outbox.is_some() && !is_admitting => {
                 sentence = Some(format!(
                     "the namespace does not exist on shard {} yet; check courant cluster status, \
                      and declare the namespace again",

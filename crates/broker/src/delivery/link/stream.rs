@@ -433,9 +433,10 @@ impl Stream {
 }
 
 impl State {
-    /// Tells the leader that a closing home has nothing more to send.
+    /// Tells the leader that a closing home has nothing more to send. Its claims stay there.
     fn close_if_empty(&self) {
-        let is_done = self.is_closing && self.links.is_empty();
+        let has_left = |it: &Entry| it.link.state.lock().has_left;
+        let is_done = self.is_closing && self.links.values().all(has_left);
         self.current.as_ref().filter(|_| is_done).inspect(|it| line::close(&it.writer));
     }
 }

@@ -281,6 +281,9 @@ impl ShardSession {
         while more {
             let Ok(mut guard) = self.shard.lock_intact() else { return };
             let state = &mut *guard;
+            for queue in self.resumable.iter_mut().flat_map(|it| it.left_queues.drain(..)) {
+                state.engine.end_unused(self.id, queue);
+            }
             more = state.engine.detach(self.id, &mut state.effects);
             if !more {
                 state.leave(self.id);

@@ -156,7 +156,9 @@ impl ShardSession {
             let held = state.engine.unacked_of(self.id).map(|(queue, _)| queue);
             let passes = !state.transient.is_used_up()
                 && self.stake(&state.engine, transaction) != Stake::Nothing
-                && held.chain(self.sources(&state.engine).flatten()).any(|it| !it.is_durable());
+                && held
+                    .chain(self.sources(&state.engine).flatten())
+                    .any(|it| state.engine.policies_of(it).is_some_and(|(_, it)| !it.durable));
             if passes { Ok(()) } else { Err(refusal) }
         })
     }

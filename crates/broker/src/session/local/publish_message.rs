@@ -62,7 +62,7 @@ impl ShardSession {
             None => None,
         };
         let (shard, is_scarce) = (&*self.shard, is_placed && state.transient.is_scarce());
-        if is_scarce {
+        if is_scarce || !state.transient.full_logged.is_empty() {
             self.check_shares(state, route, &buffers.transaction)?;
         }
         check_place(shard, is_placed && admission.is_over_quota, is_logged && log.is_none())?;

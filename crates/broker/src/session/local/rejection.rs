@@ -42,7 +42,12 @@ impl ShardSession {
     ) -> Refused {
         let TransactionError { place, refusal } = error;
         match messages.get(place) {
-            _ if refusal == Refusal::CrossShard => Refused::about(refusal, "the transaction"),
+            _ if refusal == Refusal::CrossShard => {
+                let Refused { sentence, .. } = Refused::about(refusal, "the transaction");
+                let option = "or set cluster.split_commits, which commits the messages first and \
+                              the acks afterward";
+                Refused::new(refusal, format!("{}, {option}", sentence.trim_end_matches('.')))
+            }
             Some(&Outgoing { to, .. }) => self
                 .bound_queue_rejection(to, refusal)
                 .unwrap_or_else(|| Refused::about(refusal, self.name_of(to))),

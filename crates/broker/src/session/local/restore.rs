@@ -30,13 +30,13 @@ impl ShardSession {
             each.filter_map(|(tag, number, it)| Some((*tag, *number, decode(it)?))).collect();
         all.order_by_key(|(_, number, it)| (!it.is_delivering, *number));
         // Other consumers may already have replaced those of a closing session.
-        if state.is_closing {
-            let engine = &mut self.shard.lock().engine;
+        if let Some(resumable) = self.resumable.as_mut().filter(|_| state.is_closing) {
             let consumers = all.drain(..).filter(|it| !matches!(it.2.source, Source::Claim));
-            consumers.filter_map(|it| it.2.queue).for_each(|queue| engine.note_consumed(queue));
+            resumable.left_queues = consumers.filter_map(|it| it.2.queue).collect();
         }
         let mut holders = HashMap::new();
         for (tag, number, description) in all {
+            let order = description.order;
             if let Err(refusal) = self.subscribe_again(tag, description).await {
                 let _ = self.unsubscribe(tag);
                 self.resumable.as_mut().map(|it| it.subscriptions.remove(&tag));
@@ -45,6 +45,7 @@ impl ShardSession {
                 self.outbox.cancel(tag, cause);
             } else if let Some(Held::Queue(id, _)) = self.held.get(&tag) {
                 holders.insert(number, *id);
+                self.shard.lock().restored_consumers.push((order, *id));
             }
         }
         self.resumable.iter_mut().for_each(|it| it.events.clear());
@@ -100,7 +101,10 @@ impl ShardSession {
                             now_ms,
                             effects,
                         ) {
-                            Restored::Leased(new) => _ = resumable.leases.insert(handle.lease, new),
+                            Restored::Leased(new) => {
+                                resumable.leases.insert(handle.lease, new);
+                                engine.note_restored_lease(handle.lease, new);
+                            }
                             Restored::Cold if *may_load => return,
                             Restored::Cold | Restored::Stale => {}
                         }

@@ -7,12 +7,12 @@ use super::ShardSession;
 use super::outcome_log::{self, OutcomeLog, home_record};
 use super::way::Outcome;
 use crate::delivery::link::encode;
-use crate::delivery::link::frame::{event, put};
+use crate::delivery::link::frame::{Fields, event, put};
 use crate::delivery::link::journal::Holder;
 use crate::delivery::outlet::Tag;
 use courant_engine::{
-    Delivery, Handled, HomeChange, Lease, Operation, QueueId, Record, Refusal, Selector, Settling,
-    SubscribeOptions,
+    Delivery, Handle, Handled, HomeChange, Lease, Operation, QueueId, Record, Refusal, Selector,
+    Settling, SubscribeOptions, Verdict,
 };
 use courant_storage::{Ticket, Urgency};
 use serde::{Deserialize, Serialize};
@@ -31,9 +31,11 @@ pub(crate) struct Resumable {
     pub(crate) seen_up_to: u64,
     /// The last request of which an earlier leader has stored anything.
     pub(crate) stored: Option<Handled>,
-    /// This leader's lease for each one that the client has from an earlier leader.
+    /// The session's part of the engine's restored leases, so that its acks need no further lock.
     pub(crate) leases: HashMap<Lease, Lease>,
     pub(crate) subscriptions: HashMap<Tag, Description>,
+    /// The queues that a closing session had subscriptions to at an earlier leader.
+    pub(crate) left_queues: Vec<QueueId>,
     /// The frames that accompany the next reply.
     pub(crate) events: Vec<u8>,
 }
@@ -71,6 +73,9 @@ pub(crate) struct Description {
     pub(crate) is_worker: bool,
     pub(crate) is_stream: bool,
     pub(crate) is_delivering: bool,
+    /// Higher for a subscription that began later, whichever leader it had.
+    #[serde(default)]
+    pub(crate) order: u64,
 }
 
 impl Description {
@@ -141,7 +146,43 @@ impl ShardSession {
         });
     }
 
-    /// Translates a lease that the client may have from an earlier leader.
+    /// Tells the homes that hold deliveries about a verdict from another session. The log shows the
+    /// next leader every other verdict.
+    pub(crate) fn tell_holders(&self, handles: impl Iterator<Item = Handle>, verdict: Verdict) {
+        if !matches!(verdict, Verdict::Extend(_) | Verdict::Snooze(_)) {
+            return;
+        }
+        let state = self.shard.lock();
+        let holder =
+            |it: Handle| Some((state.outbox_of(state.engine.session_holding(it)?)?, it.seq));
+        let holders: Vec<_> = handles.filter_map(holder).collect();
+        drop(state);
+        for (outbox, seq) in holders {
+            if outbox.linked.get().is_some_and(|it| it.is_resumable) {
+                let mut frame = Vec::new();
+                let contents = encode(&(seq, verdict)).unwrap_or_default();
+                put(&mut frame, event::VERDICT, |out| out.extend(contents));
+                outbox.notice(&frame);
+                outbox.flush();
+            }
+        }
+    }
+
+    /// Returns the number that an earlier leader has stored as the result of the running request.
+    pub(crate) fn stored_number(&self) -> Option<u64> {
+        let it = self.resumable.as_ref()?;
+        let stored = it.stored.as_ref().filter(|stored| stored.request == it.request)?;
+        Fields(&stored.outcomes).u64()
+    }
+
+    /// Returns the record that stores such a result, if the session is resumable.
+    pub(crate) fn record_of_number(&self, number: u64) -> Option<Record<'static>> {
+        let Resumable { home, link, request, .. } = **self.resumable.as_ref()?;
+        let handled = Handled { request, outcomes: number.to_le_bytes().to_vec() };
+        Some(home_record(home, HomeChange::Handled { link, at: 0, handled }))
+    }
+
+    /// Translates a lease of this session, which the client may have from an earlier leader.
     pub(crate) fn current_lease(&self, lease: Lease) -> Lease {
         let leases = self.resumable.as_ref().map(|it| &it.leases).filter(|it| !it.is_empty());
         leases.and_then(|it| it.get(&lease)).copied().unwrap_or(lease)

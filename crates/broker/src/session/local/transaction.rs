@@ -116,7 +116,11 @@ impl ShardSession {
                 Selector::One(handle) => Some((*handle, *verdict)),
                 _ => None,
             });
-            let handles: Vec<_> = handles.collect();
+            let handles: Vec<_> = {
+                let engine = &self.shard.lock().engine;
+                let current = |it: Handle| Handle { lease: engine.current_lease(it.lease), ..it };
+                handles.map(|(it, verdict)| (current(it), verdict)).collect()
+            };
             // A delivery that a restart has ended can be settled only while its entry is in memory.
             let loaded = self.step_with_pages(|engine, effects| {
                 let cold = handles.iter().filter(|(it, _)| !engine.is_loaded(id, it.seq, effects));

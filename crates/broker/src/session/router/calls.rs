@@ -2,7 +2,7 @@
 
 use super::Router;
 use super::links::Links;
-use crate::delivery::link::{Hello, Reply, Request, decode_reply};
+use crate::delivery::link::{Hello, Pending, Reply, Request, decode_reply};
 use crate::delivery::partition::Boxed;
 use crate::session::call::{Call, Place};
 use courant_engine::Refusal;
@@ -54,6 +54,32 @@ impl Router {
         })
     }
 
+    /// Like [`Self::call`], for a call that replies before its effect is committed. A home sends it
+    /// to each new leader until then.
+    pub(crate) fn call_until_committed<'a, C: Call + 'a>(
+        &'a mut self,
+        call: C,
+    ) -> Boxed<'a, Result<C::Reply, Refusal>> {
+        if !self.is_at_home() {
+            return self.call(call);
+        }
+        let shard = self.shard_for(call.place());
+        let pending = self.settle_on(shard, &call.request(), true);
+        Box::pin(async move { decode_reply(&pending.ok_or(Refusal::Closing)?.reply().await?) })
+    }
+
+    fn settle_on<R>(
+        &mut self,
+        shard: u16,
+        call: &Request<R>,
+        wants_reply: bool,
+    ) -> Option<Pending> {
+        if let Some(links) = self.role.links_mut() {
+            links.unsynced = links.unsynced.with(shard);
+        }
+        self.link(shard)?.settle(call, Vec::new(), wants_reply)
+    }
+
     /// Sends a call that only the far end of a home's link can run.
     pub(crate) fn send_to_leader<On: Send, C: Call<On>>(
         &mut self,
@@ -93,12 +119,15 @@ impl Router {
         Box::pin(async move { reply.ok_or(failure)?.await })
     }
 
+    /// Sends a call without waiting, unless its place is the session's own shard.
+    pub(crate) fn notify_if_remote<C: Call>(&mut self, call: &C) {
+        let link = self.remote_shard_for(call.place()).and_then(|shard| self.link(shard));
+        link.inspect(|link| link.notify(&call.request()));
+    }
+
     /// Sends a call to shard 0 without waiting. It is repeated until its effect is committed.
     pub(crate) fn notify_until_committed<R>(&mut self, request: &Request<R>) {
-        if let Some(links) = self.role.links_mut() {
-            links.unsynced = links.unsynced.with(0);
-        }
-        self.link(0).map(|link| link.settle(request, Vec::new(), false));
+        self.settle_on(0, request, false);
     }
 
     /// Sends a call to all other shards as this user. A shard that does not respond in time has

@@ -3,6 +3,7 @@
 
 use super::Router;
 use super::settle::{Sent, ended_by};
+use super::split_commit::Split;
 use crate::delivery::link::Reply;
 use crate::delivery::link::frame::Fields;
 use crate::session::call::{Call, Place, Repeat};
@@ -16,6 +17,7 @@ use courant_engine::partition::ShardSet;
 use courant_engine::{Handle, Properties, Refusal, RouteBy, Selector, Verdict};
 use serde::{Deserialize, Serialize};
 use serde_bytes::{ByteBuf, Bytes};
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The encoded outcomes of a transaction, and the rejected operation if there is one.
 type CommitReply = (ByteBuf, Result<(), (usize, Refusal)>);
@@ -86,6 +88,54 @@ impl Call for CheckCommit<'_> {
     }
 }
 
+/// Tells which recipients a shard has for some messages.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FindRecipients<'a> {
+    #[serde(borrow)]
+    messages: &'a Bytes,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Recipients {
+    has_queue: bool,
+    has_live: bool,
+}
+
+impl Call for FindRecipients<'_> {
+    const NAME: &'static str = "find_recipients_at";
+    type Reply = Option<Recipients>;
+
+    fn place(&self) -> Place<'_> {
+        Place::Chosen
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
+        let received = Received::read(session, self.messages)?;
+        let mut headers = received.header_buffers();
+        let (properties, mut found) = (received.properties(&mut headers), Recipients::default());
+        for message in received.messages(&properties) {
+            let (known, shard) = (session.known.get(message.to.0 as usize)?, &session.shard);
+            let route = known.resolve(&shard.lock().engine, session.id, Some(message.properties));
+            // The commit reports the error of a route.
+            let Ok(route) = route else { continue };
+            let names = (known.text.exchange(), known.text.key());
+            found.has_queue |= route.reach() > 0;
+            found.has_live |= !shard.router.targets(&route, names).is_empty();
+        }
+        Some(found)
+    }
+
+    async fn run_for_link(self, session: &mut ShardSession) -> Self::Reply {
+        let found = self.run(session).await;
+        session.forget_destinations();
+        found
+    }
+}
+
 impl Router {
     /// Makes a transaction on another shard skip the acks of deliveries whose queue has been
     /// deleted.
@@ -101,15 +151,69 @@ impl Router {
         batch: &[Outgoing<'_>],
         queue: Option<&str>,
         verdicts: &[(Selector, Verdict)],
+        split: Split,
     ) -> Result<(), TransactionError> {
         let rejected = |(place, refusal)| TransactionError { place, refusal };
         if self.role.links().is_none_or(|links| links.publishes_locally) {
             return self.local.commit_here(batch, queue, verdicts, false).await;
         }
         let ways = self.ways_of(batch).await.map_err(|refusal| rejected((0, refusal)))?;
-        let shard = self.shard_of_transaction(&ways, queue, verdicts).map_err(rejected)?;
         let whole: Vec<_> = batch.iter().copied().zip(&ways).collect();
-        self.commit_on(shard, &whole, (queue, verdicts), false).await
+        let (mut skipped, mut live) = (ShardSet::NONE, ShardSet::NONE);
+        let spans = self.shard_of_transaction(&ways, queue, verdicts, skipped).is_err();
+        if spans && split == Split::IfConfigured {
+            (skipped, live) = self.shards_without_queues(&whole).await;
+        }
+        let may_split =
+            split != Split::IfConfigured || self.local.shard.splits_commits.load(Relaxed);
+        let shard = match self.shard_of_transaction(&ways, queue, verdicts, skipped) {
+            Err(_) if may_split => {
+                return self.commit_parts((batch, &ways), (queue, verdicts), split).await;
+            }
+            found => found.map_err(rejected)?,
+        };
+        self.commit_on(shard, &whole, (queue, verdicts), false).await?;
+        // Live messages are at most once, so they need not be part of the commit.
+        for other in live.without(shard).iter() {
+            let outcomes = std::mem::take(&mut self.local.buffers.outcomes);
+            for message in whole.iter().filter(|(_, way)| way.shards.has(other)) {
+                let _ = self.commit_on(other, &[*message], (None, &[]), false).await;
+            }
+            self.local.buffers.outcomes = outcomes;
+        }
+        Ok(())
+    }
+
+    /// Returns the shards that get messages of a batch for their subscribers, but have no queue for
+    /// any of them. Also returns those among them that have a live subscriber for one.
+    async fn shards_without_queues(
+        &mut self,
+        batch: &[(Outgoing<'_>, &Way)],
+    ) -> (ShardSet, ShardSet) {
+        let certain = |way: &Way| way.plan.as_ref().map_or(way.shards, |it| it.certain_shards());
+        let union = |of: &dyn Fn(&Way) -> ShardSet| {
+            batch.iter().fold(ShardSet::NONE, |all, (_, way)| all.union(of(way)))
+        };
+        let (all, certain) = (union(&|way| way.shards), union(&certain));
+        let (mut without, mut live) = (ShardSet::NONE, ShardSet::NONE);
+        for shard in all.iter().filter(|it| !certain.has(*it)) {
+            let part: Vec<_> = batch.iter().copied().filter(|it| it.1.shards.has(shard)).collect();
+            let messages = self.encode_for(shard, &part);
+            let found =
+                self.call_on(shard, FindRecipients { messages: Bytes::new(&messages) }).await;
+            if let Ok(Some(Recipients { has_queue: false, has_live })) = found {
+                without = without.with(shard);
+                live = if has_live { live.with(shard) } else { live };
+            }
+        }
+        (without, live)
+    }
+
+    fn encode_for(&self, shard: u16, batch: &[(Outgoing<'_>, &Way)]) -> ByteBuf {
+        let (mut messages, shares) = (ByteBuf::new(), batch.iter().map(|it| (&it.0, it.1, None)));
+        let ShardSession { known, shard: own, .. } = &self.local;
+        put_messages(&mut messages, known, &own.clock, (shard, |_: &str| true), shares);
+        messages
     }
 
     /// Commits operations on one shard. A dry run only checks them.
@@ -125,14 +229,7 @@ impl Router {
             let batch: Vec<_> = batch.iter().map(|it| self.local.own_part(&it.0, it.1)).collect();
             return self.local.commit_here(&batch, queue, verdicts, is_dry_run).await;
         }
-        let (mut messages, shares) = (ByteBuf::new(), batch.iter().map(|it| (&it.0, it.1, None)));
-        put_messages(
-            &mut messages,
-            &self.local.known,
-            &self.local.shard.clock,
-            (shard, |_: &str| true),
-            shares,
-        );
+        let messages = self.encode_for(shard, batch);
         let verdicts: Vec<_> = verdicts.iter().map(|it| self.to_send((it.0, it.1, ""))).collect();
         let ended = ended_by(&verdicts);
         let ignores_orphans = self.role.links().is_some_and(|links| links.ignores_orphans);
@@ -164,16 +261,19 @@ impl Router {
         done.map_err(rejected)
     }
 
-    /// Returns the one shard of a transaction, or the first operation that needs another.
+    /// Returns the one shard of a transaction, or the first operation that needs another. The
+    /// `skipped` shards do not count as recipients.
     fn shard_of_transaction(
         &self,
         ways: &[Way],
         queue: Option<&str>,
         verdicts: &[(Selector, Verdict)],
+        skipped: ShardSet,
     ) -> Result<u16, (usize, Refusal)> {
         let here = self.local.here();
         // Any shard can check a message that has no recipient.
         let messages = ways.iter().map(|it| it.plan.as_ref().map_or(it.shards, |it| it.shards()));
+        let messages = messages.map(|all| all.iter().filter(|it| !skipped.has(*it)).collect());
         let of_queue = queue.map(|name| self.owner(name));
         let of_verdict = |it: &(Selector, Verdict)| {
             ShardSet::of(of_queue.or_else(|| self.delivered_by(it.0)).unwrap_or(here))
@@ -225,7 +325,7 @@ impl Router {
         verdicts: &[(Selector, Verdict)],
     ) -> Result<(), TransactionError> {
         if self.has_links() {
-            return Box::pin(self.commit_linked(batch, None, verdicts)).await;
+            return Box::pin(self.commit_linked(batch, None, verdicts, Split::IfConfigured)).await;
         }
         self.local.commit_here(batch, None, verdicts, false).await
     }
@@ -235,10 +335,11 @@ impl Router {
         &mut self,
         batch: &[Outgoing<'_>],
         verdicts: &[(Selector, Verdict)],
+        split: Split,
     ) -> Result<(), TransactionError> {
         self.local.set_confirms(Confirms::Awaited);
         if self.has_links() {
-            return self.commit(batch, verdicts).await;
+            return Box::pin(self.commit_linked(batch, None, verdicts, split)).await;
         }
         let appended =
             self.local.append_commit(batch, verdicts, With::Settles(verdicts.to_vec())).await;
@@ -254,7 +355,13 @@ impl Router {
     ) -> Result<(), TransactionError> {
         let verdicts: Vec<_> = verdicts.iter().map(|it| (Selector::One(it.0), it.1)).collect();
         if self.has_links() {
-            return Box::pin(self.commit_linked(batch, Some(queue), &verdicts)).await;
+            return Box::pin(self.commit_linked(
+                batch,
+                Some(queue),
+                &verdicts,
+                Split::IfConfigured,
+            ))
+            .await;
         }
         self.local.commit_here(batch, Some(queue), &verdicts, false).await
     }

@@ -16,6 +16,7 @@ use courant_engine::{Refusal, Settling, SubscribeOptions};
 use serde_bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 impl Router {
     /// Prepares a subscription on the owner of its source.
@@ -108,16 +109,25 @@ impl Router {
         &mut self,
         (shard, queue): (u16, &str),
         max: u32,
-        times: (Duration, Option<Duration>),
+        (wait, lease): (Duration, Option<Duration>),
     ) -> Result<Vec<Claimed>, Refusal> {
         self.note_consuming(shard);
-        let outbox = Arc::clone(&self.local.outbox);
-        let taken = tokio::select! {
-            biased;
-            taken = self.call(Receive { queue, max, times }) => taken??,
-            () = outbox.closed() => return outbox.refusal().map_or(Ok(Vec::new()), Err),
-        };
-        Ok(taken.into_iter().map(Taken::into_claimed).collect())
+        let (outbox, start, mut is_first) = (Arc::clone(&self.local.outbox), Instant::now(), true);
+        loop {
+            let times = (wait.saturating_sub(start.elapsed()), lease);
+            let taken = tokio::select! {
+                biased;
+                taken = self.call(Receive { queue, max, times }) => taken?,
+                () = outbox.closed() => return outbox.refusal().map_or(Ok(Vec::new()), Err),
+            };
+            match taken {
+                // A new leader has ended the wait early.
+                Ok(taken) if taken.is_empty() && start.elapsed() < wait => is_first = false,
+                // The deletion of a queue ends the wait without an error.
+                Err(refusal) if refusal.is_missing() && !is_first => return Ok(Vec::new()),
+                taken => return Ok(taken?.into_iter().map(Taken::into_claimed).collect()),
+            }
+        }
     }
 
     /// Returns the subscription with this tag, if it is on another shard.
@@ -150,6 +160,7 @@ impl Router {
         if self.has_links() && !matches!(to, Subscribed::Live(..) | Subscribed::Copies(..)) {
             let shard = self.owner(to.name());
             self.role.links_mut().map(|links| links.queue_shards.insert(tag, shard));
+            self.share_prefetch();
         }
         Ok(())
     }

@@ -133,7 +133,13 @@ impl Call for Subscribe<'_> {
 
     async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { source, names, tag, options } = self;
+        let order = {
+            let last = &mut session.shard.lock().last_consumer_order;
+            *last = (*last + 1).max(session.shard.clock.now_ms() << 16);
+            *last
+        };
         let description = Description {
+            order,
             source,
             names: (names.0.to_owned(), names.1.to_owned(), names.2.to_owned()),
             label: tag.1.map(Bytes::to_owned),
@@ -303,12 +309,15 @@ impl Call for Receive<'_> {
     }
 
     async fn run(self, session: &mut ShardSession) -> Self::Reply {
-        Ok(session
-            .receive(self.queue, self.max, self.times.0, self.times.1)
-            .await?
-            .iter()
-            .map(Taken::of)
-            .collect())
+        let Self { queue, max, times: (wait, lease) } = self;
+        // Only the home knows how long an earlier leader has waited, and asks again.
+        let wait = if session.may_be_repeated() { Duration::ZERO } else { wait };
+        let claimed = session.receive(queue, max, wait, lease).await?;
+        let lease_ms = lease.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
+        for it in &claimed {
+            session.describe_claim(queue, &it.delivery, (Settling::Manual, lease_ms));
+        }
+        Ok(claimed.iter().map(Taken::of).collect())
     }
 }
 

@@ -1,5 +1,6 @@
 //! The state of a session that uses other shards.
 
+use super::prefetch::SharedPrefetch;
 use crate::delivery::joint::Part;
 use crate::delivery::link::stream::Stream;
 use crate::delivery::link::{Hello, Link, Pending};
@@ -42,6 +43,9 @@ pub(crate) struct Links {
     /// The settings that every link's session needs.
     pub(crate) credit: (Option<u32>, Option<u64>),
     pub(crate) counts_every_return: bool,
+    /// Whether the limit in `credit` applies to all shards together, instead of to each.
+    pub(super) shares_prefetch: bool,
+    pub(super) shared_prefetch: Option<SharedPrefetch>,
     pub(crate) ignores_orphans: bool,
     pub(crate) publishes_locally: bool,
     /// Set while a message that the other shards have accepted waits for the last one. It tells

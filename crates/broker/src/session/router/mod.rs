@@ -7,7 +7,8 @@
 //! - `links.rs` has the state of the links, and `ways.rs` finds the shards of a message.
 //! - `spread.rs` publishes a batch on its shards, and `output.rs` tells them about waiting jobs.
 //! - `consume.rs` subscribes and claims with `consume_calls.rs`, and `settle.rs` acknowledges.
-//! - `credit.rs` divides a prefetch, and `commit.rs` runs a transaction on one shard.
+//! - `commit.rs` runs a transaction on one shard, and `split_commit.rs` on several.
+//! - `credit.rs` divides a prefetch limit among the shards, and `prefetch.rs` lets them share one.
 
 mod calls;
 pub(crate) mod commit;
@@ -16,7 +17,9 @@ pub(crate) mod consume_calls;
 pub(crate) mod credit;
 pub(crate) mod links;
 mod output;
+mod prefetch;
 pub(crate) mod settle;
+pub(crate) mod split_commit;
 mod spread;
 pub(crate) mod ways;
 
@@ -25,8 +28,8 @@ use crate::delivery::outbox::Outbox;
 use crate::session::call::Call;
 use crate::session::local::ShardSession;
 use consume_calls::{BeginDeliveries, Configure};
-use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
+use courant_engine::{Presence, Refusal};
 use courant_storage::Ticket;
 use links::{Connection, Links, Spread};
 use parking_lot::Mutex;
@@ -106,6 +109,8 @@ impl Router {
             shard_count: 0,
             fallbacks: Mutex::default(),
             credit: (None, None),
+            shares_prefetch: false,
+            shared_prefetch: None,
             counts_every_return: false,
             ignores_orphans: false,
             publishes_locally: false,
@@ -118,11 +123,13 @@ impl Router {
     }
 
     /// Opens the link of a home's client to shard 0, which lists and limits the connections.
-    pub(crate) fn open_client_link(&mut self, first: Option<&Self>) {
+    pub(crate) fn open_client_link(&mut self, first: Option<&Self>, presence: Presence) {
         let Some(links) = self.role.links_mut() else { return };
         let Some(stream) = links.streams.as_ref().and_then(|all| all.first()) else { return };
         let handshake = self.local.outbox.handshake.clone();
-        let hello = Hello { is_connection: first.is_none(), handshake, ..links.hello.clone() };
+        let is_request = presence == Presence::Request;
+        let is_connection = first.is_none() && !is_request;
+        let hello = Hello { is_connection, is_request, handshake, ..links.hello.clone() };
         let first = first.and_then(Self::link_of_home).map(|it| &**it);
         links.open.insert(0, Arc::new(stream.open(hello, first, Arc::clone(&self.local.outbox))));
     }
@@ -293,6 +300,9 @@ impl Links {
 
     /// Passes changed settings on to the open links.
     pub(super) fn configure(&self) {
+        if self.update_shared_prefetch() {
+            return;
+        }
         let request =
             Configure { credit: self.credit, counts_every_return: self.counts_every_return }
                 .request();

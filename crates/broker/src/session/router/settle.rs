@@ -2,7 +2,7 @@
 
 use super::Router;
 use crate::delivery::link::frame::Fields;
-use crate::delivery::link::{decode_reply, put_handles};
+use crate::delivery::link::{Link, decode_reply, put_handles};
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use courant_engine::partition::{ShardSet, shard_of_seq};
@@ -93,6 +93,15 @@ fn seq_of(selector: Selector) -> u64 {
 /// Returns the deliveries that these verdicts end.
 pub(super) fn ended_by(verdicts: &[Sent<'_>]) -> Vec<Selector> {
     verdicts.iter().filter(|it| !matches!(it.1, Verdict::Extend(_))).map(|it| it.0).collect()
+}
+
+/// Requeues deliveries that the client has not seen.
+pub(super) fn snooze(link: &Link, handles: Vec<Handle>) {
+    let verdict = Verdict::Snooze(0);
+    let to_send = |it| (link.note_verdict(Selector::One(it), verdict), verdict, "", false);
+    let verdicts: Vec<_> = handles.into_iter().map(to_send).collect();
+    let ended = ended_by(&verdicts);
+    link.settle(&Settle { verdicts }.request(), ended, false);
 }
 
 /// Returns the handles of verdicts, if each of them acks one delivery.

@@ -1,6 +1,5 @@
 //! Messages that go to other shards.
 //!
-//! - `split_commit.rs` commits a transaction on several shards.
 //! - `forwarded.rs` receives the dead letters that `jobs/sharding/crossing.rs` sends.
 //! - `keyed.rs` sends a message that must not arrive twice, such as the run of a schedule.
 //! - `receipts.rs` publishes the rows of an outbox.
@@ -8,4 +7,3 @@
 pub(crate) mod forwarded;
 pub(crate) mod keyed;
 pub(crate) mod receipts;
-pub(crate) mod split_commit;

@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 
+use super::breaks;
 use super::bugs::{self, Bug};
 use super::history::{MARKER, Outcome};
 use super::network::Cut;
@@ -68,6 +69,11 @@ pub(super) enum Fault {
     HungDisk(Victims),
     SlowDisks,
     SwappedAddresses,
+    Reset,
+    Stall(Victims),
+    CutLink,
+    FailingNames,
+    StopAll,
     /// The sequence that would expose a bug.
     Directed(Bug),
 }
@@ -129,6 +135,16 @@ pub(super) const STALLS: &[Fault] = &[
     Fault::HungDisk(Victims::Follower),
 ];
 
+/// The campaign cycles through these.
+pub(super) const BREAKS: &[Fault] = &[
+    Fault::Reset,
+    Fault::Stall(Victims::Follower),
+    Fault::CutLink,
+    Fault::FailingNames,
+    Fault::StopAll,
+    Fault::Stall(Victims::Leader),
+];
+
 impl Fault {
     /// Returns the name under which the report counts this fault.
     pub(super) fn group(self) -> &'static str {
@@ -148,6 +164,11 @@ impl Fault {
             Self::HungDisk(_) => "hung disks",
             Self::SlowDisks => "slow disks",
             Self::SwappedAddresses => "swapped addresses",
+            Self::Reset => "resets",
+            Self::Stall(_) => "stalls of up to 5 s",
+            Self::CutLink => "cut links",
+            Self::FailingNames => "failures of name resolution",
+            Self::StopAll => "stops of all nodes",
             Self::Directed(_) => "directed sequences",
         }
     }
@@ -198,6 +219,14 @@ impl Fault {
             }
             Self::SlowDisks => stalls::slow_disks(bed, leader),
             Self::SwappedAddresses => stalls::swap_addresses(bed),
+            Self::Reset => breaks::reset(bed, leader),
+            Self::Stall(victims) => {
+                let (nodes, _) = victims.split(bed, leader);
+                breaks::stall(bed, nodes[0])
+            }
+            Self::CutLink => breaks::cut_link(bed, leader),
+            Self::FailingNames => breaks::fail_names(bed, leader),
+            Self::StopAll => breaks::stop_all(bed),
             Self::Directed(bug) => bugs::provoke(bug, bed, leader),
         }
     }
@@ -316,7 +345,7 @@ fn skew(bed: &mut Testbed, leader: usize, offset_ms: i64) -> Result<()> {
     let binary = bed.nodes[node].binary.clone();
     bed.nodes[node].set_testing(VARIABLE, &offset_ms)?;
     bed.repair()?;
-    let request = format!(r#"{{"node":"{}"}}"#, bed.nodes[node].cluster_address);
+    let request = format!(r#"{{"node":"{}"}}"#, bed.nodes[node].name());
     bed.wait_healthy()?;
     bed.wait("the skewed node leads", |bed| {
         let _ = bed.nodes[node].call("POST /v1/cluster/lead", &request);

@@ -1,4 +1,5 @@
-//! The clients that run during the faults: one publisher for each protocol, and one consumer.
+//! The clients that run during the faults: one publisher for each protocol, and one consumer, which
+//! alternates between the text protocol and HTTP.
 //!
 //! Each client has one operation in flight and pauses after it, so the load is light. After any
 //! failure, a client connects to another node at once. A publisher picks a random route for each
@@ -9,14 +10,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
 
 use super::history::{History, Outcome, Source, body};
 use super::layout::Layout;
 use super::publisher::{PATIENCE, Protocol, Publisher};
 use super::session::{Session, with_session};
-use crate::broker::site::Addresses;
+use crate::broker::site::{ADMIN, Addresses};
 use crate::client::Message;
+use crate::http::Http;
 use crate::random::Random;
 
 const PUBLISH_PAUSE: Duration = Duration::from_millis(50);
@@ -169,6 +172,8 @@ impl Shared {
     fn consume(&self, random: Random) {
         self.visit(random, |node| {
             let mut session = Session::open(self.nodes[node].native, PATIENCE)?;
+            let mut http = self.nodes[node].http(ADMIN)?;
+            http.set_timeout(PATIENCE)?;
             while self.may_use(node) {
                 let mut messages = Vec::new();
                 for (index, route) in self.layout.routes.iter().enumerate() {
@@ -182,8 +187,30 @@ impl Shared {
                 for message in &messages {
                     self.history().acked(&message.body);
                 }
+                self.claim(&mut http)?;
             }
             Ok(())
         });
+    }
+
+    /// Claims and acks some messages of each route.
+    fn claim(&self, http: &mut Http) -> Result<()> {
+        for (index, route) in self.layout.routes.iter().enumerate() {
+            let queue = format!("POST /v1/queues/{}", route.live.replace('/', "%2F"));
+            let mut call = |action: &str, body: String| -> Result<Value> {
+                let response = http.call(&format!("{queue}/{action}"), body)?;
+                ensure!(response.status == 200, "{}", response.body);
+                Ok(serde_json::from_str(&response.body)?)
+            };
+            let claimed = call("claim?lease=2s", String::new())?;
+            let message = &claimed["messages"][0];
+            let Some(body) = message["payload"].as_str().map(str::as_bytes) else { continue };
+            self.history().check_route(index, body);
+            self.history().received(Source::Live, 0, body);
+            if call("settle", json!({"ack": [message["id"]]}).to_string())?["settled"] == 1 {
+                self.history().acked(body);
+            }
+        }
+        Ok(())
     }
 }

@@ -8,6 +8,7 @@
 //! A seed reproduces the sequence of faults, but not the timing. The file `journal` in a cluster's
 //! directory lists what happened.
 
+mod breaks;
 pub mod bugs;
 mod faults;
 mod history;
@@ -15,6 +16,7 @@ pub mod join;
 mod layout;
 mod load;
 mod loopback;
+mod names;
 mod network;
 mod publisher;
 mod report;
@@ -35,7 +37,7 @@ use indicatif::ProgressBar;
 use crate::figures::Figures;
 use crate::random::Random;
 use bugs::Bug;
-use faults::{Fault, KILLS, OTHERS, PARTITIONS, STALLS};
+use faults::{BREAKS, Fault, KILLS, OTHERS, PARTITIONS, STALLS};
 use report::Report;
 use testbed::{Setup, Testbed};
 
@@ -61,6 +63,12 @@ pub struct Plan {
     /// Hung disks, slow disks and swapped addresses
     #[arg(long, default_value_t = 16)]
     pub stalls: usize,
+    /// Resets, stalls of the network, cut links, failing name resolution and stops of all nodes
+    #[arg(long, default_value_t = 36)]
+    pub breaks: usize,
+    /// The value of `cluster.election_timeout`, in seconds
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=5))]
+    pub election_timeout: u32,
     /// Rolling restarts of a whole cluster
     #[arg(long, default_value_t = 4)]
     pub rolling: usize,
@@ -85,27 +93,30 @@ pub struct BugPlan {
 
 /// Runs the fault campaign. The process must be in the [`sandbox`].
 pub fn run(plan: &Plan, directory: &Path, progress: &ProgressBar) -> Result<Figures> {
+    names::set_up(directory)?;
     let hands = deal(plan);
     progress.set_length(hands.iter().map(|faults| faults.len() as u64).sum());
     let clusters: Vec<_> = (1..=u8::MAX).zip(&plan.nodes).zip(hands).collect();
     let reports = at_once(&clusters, |((subnet, size), faults)| {
         let seed = Random::part(plan.seed, u64::from(*subnet)).number();
-        let (size, shards) = (usize::from(**size), plan.shards);
-        let setup = Setup { size, shards, subnet: *subnet, seed, bug: None };
+        let (size, &Plan { shards, election_timeout, .. }) = (usize::from(**size), plan);
+        let setup = Setup { size, shards, election_timeout, subnet: *subnet, seed, bug: None };
         run_cluster(setup, faults, &directory.join(format!("cluster-{subnet}")), progress)
     })?;
     progress.finish_and_clear();
-    report::figures(&reports, !plan.any_time)
+    report::figures(&reports, (!plan.any_time).then_some(plan.election_timeout))
 }
 
 /// Runs the directed sequence of each bug against nodes that have it. The checker must find a
 /// violation each time. The process must be in the [`sandbox`].
 pub fn find_bugs(plan: &BugPlan, directory: &Path) -> Result<Figures> {
+    names::set_up(directory)?;
     let bugs = if plan.bugs.is_empty() { Bug::value_variants() } else { &plan.bugs };
     let clusters: Vec<_> = (1..=u8::MAX).zip(bugs).collect();
     let reports = at_once(&clusters, |(subnet, bug)| {
         let (subnet, seed) = (*subnet, plan.seed);
-        let setup = Setup { size: 3, shards: 1, subnet, seed, bug: Some(bug.name()) };
+        let setup =
+            Setup { size: 3, shards: 1, election_timeout: 1, subnet, seed, bug: Some(bug.name()) };
         expose(setup, **bug, &directory.join(bug.name()))
     })?;
     let mut figures = Figures::default();
@@ -132,6 +143,7 @@ fn deal(plan: &Plan) -> Vec<Vec<Fault>> {
         (OTHERS, plan.others),
         (&[Fault::RollingRestart][..], plan.rolling),
         (STALLS, plan.stalls),
+        (BREAKS, plan.breaks),
     ];
     for (deck, count) in decks {
         let first = random.index(hands.len());

@@ -12,6 +12,8 @@ use std::sync::Mutex;
 
 use anyhow::{Context, Result, ensure};
 
+use super::names;
+
 /// The first port of every node.
 pub(super) const FIRST_PORT: u16 = 7530;
 const CLUSTER_PORT: u16 = FIRST_PORT + 3;
@@ -114,7 +116,13 @@ impl Network {
         self.replace(rules)
     }
 
+    /// Makes the lookups of all nodes' names time out.
+    pub(super) fn fail_names(&self) -> Result<()> {
+        names::publish(self.subnet, std::iter::empty())
+    }
+
     pub(super) fn heal(&mut self) -> Result<()> {
+        names::publish(self.subnet, (0..self.holders.len()).map(|it| self.address(it)))?;
         self.replace(Vec::new())
     }
 
@@ -154,7 +162,7 @@ fn enable_forwarding() -> std::io::Result<()> {
     std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")
 }
 
-fn run_ip(mut command: Command, batch: &str) -> Result<()> {
+pub(super) fn run_ip(mut command: Command, batch: &str) -> Result<()> {
     let mut child = command.args(["-batch", "-"]).stdin(Stdio::piped()).spawn()?;
     child.stdin.take().context("no pipe")?.write_all(batch.as_bytes())?;
     ensure!(child.wait()?.success(), "`ip` failed on:\n{batch}");

@@ -11,7 +11,8 @@ use super::publisher::Protocol;
 use super::testbed::Testbed;
 use crate::figures::Figures;
 
-/// The limit on the 99th percentile of the time from killing the leader to the next confirm.
+/// The limit on the 99th percentile of the time from killing the leader to the next confirm, for
+/// each second of the election timeout.
 const FAILOVER_MAX: Duration = Duration::from_secs(5);
 /// The limit on any publisher's pause during a rolling restart.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -97,8 +98,9 @@ impl Report {
     }
 }
 
-/// Returns the totals, or an error if any cluster failed or broke a guarantee.
-pub(super) fn figures(reports: &[Report], has_time_limits: bool) -> Result<Figures> {
+/// Returns the totals, or an error if any cluster failed or broke a guarantee. The time limits
+/// apply only if the election timeout is given.
+pub(super) fn figures(reports: &[Report], election_timeout: Option<u32>) -> Result<Figures> {
     let bad = reports.iter().filter(|it| it.has_failed() || !it.violations.is_empty());
     let explanations: Vec<_> = bad.map(Report::explain).collect();
     ensure!(explanations.is_empty(), "{}", explanations.join("\n\n"));
@@ -125,12 +127,12 @@ pub(super) fn figures(reports: &[Report], has_time_limits: bool) -> Result<Figur
         figures.count("failovers timed", failovers.len() as u64, None);
         for (name, percent) in [("p50", 50), ("p99", 99), ("max", 100)] {
             let time = failovers[(failovers.len() * percent).div_ceil(100) - 1];
-            let limit = (has_time_limits && percent == 99).then_some(FAILOVER_MAX);
+            let limit = election_timeout.filter(|_| percent == 99).map(|it| it * FAILOVER_MAX);
             figures.time(format!("leader killed to next confirm, {name}"), time, limit);
         }
     }
     if let Some(pause) = reports.iter().flat_map(|it| &it.pauses).max() {
-        let limit = has_time_limits.then_some(PAUSE_MAX);
+        let limit = election_timeout.map(|_| PAUSE_MAX);
         figures.time("longest pause in a rolling restart", *pause, limit);
     }
     Ok(figures)

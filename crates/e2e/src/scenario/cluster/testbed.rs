@@ -9,6 +9,7 @@ use anyhow::{Result, bail};
 use courant_faultfs::{Keep, Mount};
 
 use super::load::Load;
+use super::names;
 use super::network::{FIRST_PORT, Network};
 use crate::broker::site::{ADMIN, Addresses, all_on, user};
 use crate::cluster::shards::REPLICAS;
@@ -26,6 +27,8 @@ const POLL_PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct Setup<'a> {
     pub(super) size: usize,
     pub(super) shards: u16,
+    /// In seconds.
+    pub(super) election_timeout: u32,
     pub(super) subnet: u8,
     pub(super) seed: u64,
     /// The value of `COURANT_CLUSTER_BUG`.
@@ -60,7 +63,11 @@ impl Testbed {
             node.wrapper = network.wrapper(index);
             node.configuration = user(ADMIN, &all_on("'#'"));
             node.user = Some(ADMIN.to_owned());
+            node.name_of = names::name_of;
             node.unset("COURANT_DRAIN");
+            node.set("COURANT_CLUSTER_ELECTION_TIMEOUT", &format!("{}s", setup.election_timeout));
+            // The witnesses in `breaks.rs` answer no pings.
+            node.set("COURANT_NATIVE_PING_INTERVAL", "1h");
             node.set("COURANT_STORAGE_SEGMENT_BYTES", &SEGMENT_BYTES);
             if setup.shards > 1 {
                 node.set_shards(setup.shards);

@@ -6,7 +6,8 @@
 use std::path::PathBuf;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
 
 use super::load::Load;
 use super::loopback::{self, wait_confirms};
@@ -44,6 +45,7 @@ fn upgrade(plan: &Plan, cluster: &mut Cluster) -> Result<Figures> {
     load.declare()?;
     let since = Instant::now();
     load.start(1);
+    let claimed = claim_new_job(&cluster[0])?;
     for index in 0..NODES {
         wait_confirms(&load, 50)?;
         cluster[index].stop()?;
@@ -59,11 +61,28 @@ fn upgrade(plan: &Plan, cluster: &mut Cluster) -> Result<Figures> {
     let mut client = cluster.client(0);
     lead(&cluster[1])?;
     client.line("STATS").context("the upgraded cluster did not keep a connection")?;
+    ensure!(claim(&cluster[2])?.is_null(), "the upgrade released a claim");
+    let ack = json!({"ack": [claimed]}).to_string();
+    let acked = cluster[2].call("POST /v1/queues/claimed/settle", &ack)?.json();
+    ensure!(acked["settled"] == 1, "the upgrade invalidated a claim: {acked}");
     let mut figures = Figures::default();
     figures.count("nodes upgraded", NODES as u64, None);
     figures.time("longest pause of a publisher", loopback::longest_pause(&load, since), None);
     loopback::verify(&mut cluster.nodes, &mut load, &mut figures)?;
     Ok(figures)
+}
+
+/// Returns the ID of a claim that lasts through the whole upgrade.
+fn claim_new_job(node: &Node) -> Result<Value> {
+    node.call("PUT /v1/queues/claimed", "{}")?;
+    node.call("POST /v1/queues/claimed/messages", "job")?;
+    Some(claim(node)?).filter(Value::is_string).context("cannot claim a job")
+}
+
+fn claim(node: &Node) -> Result<Value> {
+    let response = node.call("POST /v1/queues/claimed/claim?lease=1h", "")?;
+    ensure!(response.status == 200, "{}", response.body);
+    Ok(response.json()["messages"][0]["id"].take())
 }
 
 fn lead(node: &Node) -> Result<()> {

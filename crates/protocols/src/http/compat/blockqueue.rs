@@ -105,7 +105,7 @@ fn time(field: &str, text: &str, example: &str) -> Result<Duration, Problem> {
 }
 
 async fn make_topic(caller: Caller, GoJson(new): GoJson<NewTopic>) -> Answer {
-    let mut session = caller.session()?;
+    let mut session = caller.session().await?;
     if session.routed().inspect_exchange(&new.name).await.is_ok() {
         let problem = Problem::bad(format!("topic {:?} already exists", new.name));
         return Err(problem.with(StatusCode::CONFLICT));
@@ -135,7 +135,7 @@ async fn subscribe(
 
 /// Starts a session, and fails if the topic does not exist.
 async fn with_topic(caller: &Caller, topic: &str) -> Result<Session, Problem> {
-    let mut session = caller.session()?;
+    let mut session = caller.session().await?;
     let found = session.routed().inspect_exchange(topic).await;
     match found {
         Ok(()) => Ok(session),
@@ -156,7 +156,7 @@ async fn make_subscribers(
 }
 
 async fn topics(caller: Caller) -> Answer<Vec<serde_json::Value>> {
-    let exchanges = items(&mut caller.session()?, Collection::Exchanges, None).await?;
+    let exchanges = items(&mut caller.session().await?, Collection::Exchanges, None).await?;
     let topics = exchanges.into_iter().filter_map(|item| {
         let Item::Exchange(name, exchange) = item else { return None };
         let is_topic = exchange.spec.kind == ExchangeKind::Fanout && !name.starts_with("amq.");
@@ -288,7 +288,7 @@ async fn publish_all(
     }
     let mut described: Vec<_> = new.iter().map(|_| PublishProperties::default()).collect();
     head.give_to_all(described.iter_mut())?;
-    let mut session = caller.kept_session()?;
+    let mut session = caller.kept_session().await?;
     let to = session.destination(Destination::Topic(topic));
     let (mut batch, mut scratch) = (Batch::<(), _>::default(), Scratch::default());
     for (new, described) in new.iter().zip(&described) {

@@ -55,7 +55,7 @@ async fn make_exchange(caller: Caller, GoJson(new): GoJson<NewExchange>) -> Resu
         Problem::bad(format!("unknown exchange type {word:?}; use fanout or direct"))
     })?;
     let request = AdminRequest::DeclareExchange(&new.name, ExchangeOptions::of(kind));
-    caller.session()?.admin(request).await?;
+    caller.session().await?.admin(request).await?;
     Ok(())
 }
 
@@ -68,7 +68,7 @@ struct NewQueue {
 
 async fn make_queue(caller: Caller, GoJson(new): GoJson<NewQueue>) -> Result<(), Problem> {
     let policies = QueueOptions { durable: new.durable, ..QueueOptions::default() };
-    caller.session()?.admin(AdminRequest::DeclareQueue(&new.name, policies.into())).await?;
+    caller.session().await?.admin(AdminRequest::DeclareQueue(&new.name, policies.into())).await?;
     Ok(())
 }
 
@@ -84,7 +84,7 @@ async fn make_binding(caller: Caller, GoJson(new): GoJson<NewBinding>) -> Result
     let from = Resource::Exchange(&new.exchange_name);
     let rule = BindingRule::Key(new.key.as_bytes());
     let request = AdminRequest::Bind(from, Resource::Queue(&new.queue_name), rule);
-    caller.session()?.admin(request).await?;
+    caller.session().await?.admin(request).await?;
     Ok(())
 }
 
@@ -168,7 +168,7 @@ struct AskedOf {
 }
 
 async fn open(caller: Caller, upgrade: Upgrade) -> Result<Response, Problem> {
-    let (mut client, mailbox) = Client::new(caller, Updates)?;
+    let (mut client, mailbox) = Client::new(caller, Updates).await?;
     Ok(upgrade.accept(&[], |socket| async move {
         run(socket, &mailbox, &mut client).await;
     }))

@@ -14,7 +14,7 @@ use prost_types::value::Kind;
 use serde_json::Value as Json;
 
 async fn run(caller: &Caller, request: Request) -> Result<Answer, Problem> {
-    Ok(caller.session()?.execute(&request).await?)
+    Ok(caller.session().await?.execute(&request).await?)
 }
 
 /// Protobuf does not distinguish an empty string from a missing one.

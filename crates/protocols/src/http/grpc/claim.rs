@@ -61,7 +61,7 @@ async fn settle(
     check_queue(queue)?;
     let mut ids = Vec::new();
     let (valid, mut failures) = parse_ids(texts, |id| ids.push(id))?;
-    let mut session = caller.kept_session()?;
+    let mut session = caller.kept_session().await?;
     let results = shared::settle(&mut session, queue, &ids, verdict).await?;
     let pairs = valid.into_iter().zip(results);
     failures.extend(pairs.filter_map(|(id, result)| {
@@ -85,7 +85,7 @@ pub(super) async fn commit(
         check_queue(&request.queue)?;
     }
     let queue = Some(request.queue.as_str()).filter(|queue| !queue.is_empty());
-    let mut session = caller.kept_session()?;
+    let mut session = caller.kept_session().await?;
     let level = ConfirmLevel::Committed;
     let batch = Messages::new(&mut session, &request.messages, &request.to, level, trace);
     if let Some((index, problem)) = batch.invalid.first() {

@@ -21,8 +21,8 @@ use std::sync::Arc;
 const TAG: Tag = 0;
 
 /// Starts a stream that consumes with acks.
-pub(super) fn consume(caller: &Caller, reader: Reader) -> Reply {
-    let stream = Stream::open(caller, Method::Consume)?;
+pub(super) async fn consume(caller: &Caller, reader: Reader) -> Reply {
+    let stream = Stream::open(caller, Method::Consume).await?;
     let feed = Arc::clone(&stream.feed);
     Ok(stream.start(Consumer { reader, feed }))
 }
@@ -139,7 +139,7 @@ pub(super) async fn subscribe(caller: &Caller, request: pb::SubscribeRequest) ->
     if kind == DestinationKind::Queue {
         return Err(Problem::bad("cannot use Subscribe with a queue; use Consume or Claim"));
     }
-    let mut stream = Stream::open(caller, Method::Subscribe)?;
+    let mut stream = Stream::open(caller, Method::Subscribe).await?;
     let (session, key) = (&mut stream.session, request.routing_key.as_bytes());
     let object = consumer::listened_to(session, (kind, name), key).await?;
     let from = Subscribed::Live(name, key, Arc::new(Live));

@@ -12,12 +12,12 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// Returns the time that a call's metadata allows.
-pub(super) fn limit(headers: &HeaderMap) -> Option<Duration> {
+pub(crate) fn limit(headers: &HeaderMap) -> Option<Duration> {
     parse(headers.get("grpc-timeout")?.to_str().ok()?)
 }
 
 /// Runs a call within its limit.
-pub(super) async fn enforce(
+pub(crate) async fn enforce(
     limit: Option<Duration>,
     call: impl Future<Output = Result<Response<Body>, Problem>>,
 ) -> Result<Response<Body>, Problem> {
@@ -25,6 +25,17 @@ pub(super) async fn enforce(
     let deadline = clock::ahead(limit);
     let response = before(deadline, call).await??;
     Ok(response.map(|body| end_at(deadline, body)))
+}
+
+/// Runs a step that precedes a call, within the call's limit.
+pub(crate) async fn within<T>(
+    limit: Option<Duration>,
+    step: impl Future<Output = Result<T, Problem>>,
+) -> Result<T, Problem> {
+    match limit {
+        Some(limit) => before(clock::ahead(limit), step).await?,
+        None => step.await,
+    }
 }
 
 fn parse(text: &str) -> Option<Duration> {

@@ -2,14 +2,14 @@
 //!
 //! `frame.rs` reads and writes length-prefixed messages, and `status.rs` maps errors. Each stream
 //! has a session and a task (`stream.rs`), whose output reaches the client through `feed.rs`.
-//! `link.rs` forwards calls to the leader of a cluster. `cargo xtask proto` writes `generated/`.
+//! `link.rs` forwards them on a node without a home. `cargo xtask proto` writes `generated/`.
 //! The design is in `docs/decisions/grpc.md`.
 
 mod admin;
 mod batch;
 mod claim;
 mod consume;
-mod deadline;
+pub(super) mod deadline;
 mod delivery;
 mod feed;
 mod frame;
@@ -90,8 +90,8 @@ pub(super) async fn respond(request: Request<Body>, connection: Arc<Connection>)
 async fn call(path: &str, caller: Caller, mut reader: Reader, trace: Trace) -> Reply {
     Ok(match path.strip_prefix(PREFIX).unwrap_or_default() {
         "Publish" => unary(&publish::once(caller, reader, &trace).await?),
-        "PublishStream" => publish::stream(&caller, reader, trace)?,
-        "Consume" => consume::consume(&caller, reader)?,
+        "PublishStream" => publish::stream(&caller, reader, trace).await?,
+        "Consume" => consume::consume(&caller, reader).await?,
         "Subscribe" => consume::subscribe(&caller, reader.only().await?).await?,
         "Claim" => unary(&claim::claim(&caller, reader.only().await?).await?),
         "Ack" => unary(&claim::ack(caller, reader.only().await?).await?),

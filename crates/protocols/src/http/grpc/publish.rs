@@ -21,7 +21,7 @@ pub(super) async fn once(
     let received = reader.single(BATCH_BYTES_MAX).await?;
     let request: pb::PublishRequest = batch::decode(&received)?;
     let level = level(request.confirm)?;
-    let mut session = caller.kept_session()?;
+    let mut session = caller.kept_session().await?;
     let batch = Messages::new(&mut session, &request.messages, &request.to, level, trace);
     let mut scratch = Scratch::default();
     let outgoing = batch.valid.messages(&session, &mut scratch);
@@ -32,8 +32,8 @@ pub(super) async fn once(
 }
 
 /// Starts a stream of batches.
-pub(super) fn stream(caller: &Caller, reader: Reader, trace: Trace) -> Reply {
-    Ok(Stream::open(caller, Method::Publish)?.start(Publisher { reader, trace }))
+pub(super) async fn stream(caller: &Caller, reader: Reader, trace: Trace) -> Reply {
+    Ok(Stream::open(caller, Method::Publish).await?.start(Publisher { reader, trace }))
 }
 
 struct Publisher {

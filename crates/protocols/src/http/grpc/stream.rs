@@ -43,9 +43,9 @@ impl Drop for Finish {
 }
 
 impl Stream {
-    pub(super) fn open(caller: &Caller, method: Method) -> Result<Self, Problem> {
+    pub(super) async fn open(caller: &Caller, method: Method) -> Result<Self, Problem> {
         let feed = Arc::new(Feed::default());
-        let session = caller.attach(feed.outlet(method, caller.client()))?;
+        let session = caller.attach(feed.outlet(method, caller.client())).await?;
         Ok(Self { session, method, feed, port: Port::clone(&caller.connection.gate) })
     }
 

@@ -64,5 +64,5 @@ pub(crate) async fn run_admin(caller: Caller, body: HttpRequest) -> Result<Json<
     {
         reject_exclusive(settings)?;
     }
-    Ok(Json(caller.session()?.execute(&request).await?))
+    Ok(Json(caller.session().await?.execute(&request).await?))
 }

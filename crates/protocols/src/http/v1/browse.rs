@@ -54,7 +54,7 @@ pub(crate) async fn browse(
     (wanted.of, wanted.after) = (Some(Resource::Queue(&queue)), part.after.as_deref());
     wanted.count = input::count(part.count)?.unwrap_or(wanted.count);
     wanted.died = died.queue.or(cause).or(error).map(|_| died);
-    let mut session = caller.session()?;
+    let mut session = caller.session().await?;
     let page = session.merged_list(&wanted).await.map_err(|it| cursor_error(it.into()))?.value;
     let items = page.entries.into_iter().filter_map(|entry| match entry.item {
         Item::Message(message) => Some(*message),
@@ -133,7 +133,7 @@ pub(crate) async fn route(
     let headers =
         headers.map(|(name, value)| Ok(Header { name, value: input::header(name, value)? }));
     let headers = headers.collect::<Result<Vec<_>, Problem>>()?;
-    let mut session = caller.session()?;
+    let mut session = caller.session().await?;
     let traced = session.routed().trace(destination(&probe.to, &probe.key)?, &headers).await;
     let name = probe.to.split_once(':').map_or("", |(_, name)| name);
     let traced = traced.map_err(|refusal| Problem::about(refusal, name))?;
@@ -181,7 +181,7 @@ pub(crate) async fn move_messages(
     let to = moves.to.as_deref().map(|to| destination(to, "")).transpose()?;
     let ids = moves.messages.iter().map(|id| id.parts().0).collect();
     let AdminAnswer::Moved(moved, refused) =
-        caller.session()?.admin(AdminRequest::Move(&queue, ids, to)).await?
+        caller.session().await?.admin(AdminRequest::Move(&queue, ids, to)).await?
     else {
         return Err(Refusal::Closing.into());
     };

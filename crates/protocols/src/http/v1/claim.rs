@@ -42,7 +42,7 @@ pub(crate) async fn claim(
             "the lease must be between 100ms and 12h".to_owned(),
         ));
     }
-    let mut session = caller.session()?;
+    let mut session = caller.session().await?;
     let (wait, lease) = (wanted.wait.min(WAIT_MAX), wanted.lease_ms.map(Duration::from_millis));
     let received = tokio::select! {
         biased;
@@ -244,7 +244,7 @@ pub(crate) async fn settle_some(
     if lease.is_some_and(|ms| !(VISIBILITY_MS_MIN..=VISIBILITY_MS_MAX).contains(&ms)) {
         return Err(Problem::bad("the lease must be between 100ms and 12h"));
     }
-    let mut session = caller.kept_session()?;
+    let mut session = caller.kept_session().await?;
     let has_retry_delay = |(_, settings): (_, QueuePolicies)| settings.retry_delay_ms.is_some();
     let is_overridden = fallback_delay.is_some()
         && session.routed().probe_queue(&queue).await.is_ok_and(has_retry_delay);
@@ -284,7 +284,7 @@ pub(crate) async fn acknowledge(
     caller: Caller,
     Path((queue, id)): Names,
 ) -> Result<axum::http::StatusCode, Problem> {
-    let mut session = caller.session()?;
+    let mut session = caller.session().await?;
     let results = settle(&mut session, &queue, &[Id::parse(&id)?], (Verdict::Ack, "")).await?;
     if let Some(Err(refusal)) = results.first() {
         return Err(failure(&id, *refusal));

@@ -76,7 +76,7 @@ fn standalone(caller: &Caller) -> StatusReply {
     responses((status = 200, body = Object))
 )]
 pub(crate) async fn cluster_status(caller: Caller) -> StatusReply {
-    caller.session()?.stats().map_err(|refusal| Problem::about(refusal, "the cluster"))?;
+    caller.session().await?.stats().map_err(|refusal| Problem::about(refusal, "the cluster"))?;
     Ok(axum::Json(ClusterStatus::default()))
 }
 

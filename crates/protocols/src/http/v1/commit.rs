@@ -64,7 +64,7 @@ pub(crate) async fn commit(
         )));
     }
     head.give_to_all(messages.iter_mut().map(|it| &mut it.properties))?;
-    let mut session = caller.kept_session()?;
+    let mut session = caller.kept_session().await?;
     if let Some(name) = if ack.is_empty() { output.job_queue.as_ref() } else { Some(&queue) } {
         session.add_job_queue(name.as_bytes());
     }

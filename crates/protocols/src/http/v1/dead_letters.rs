@@ -48,7 +48,7 @@ pub(crate) struct Groups {
     get, path = "/v1/dead-letters", tag = "dead letters", responses((status = 200, body = Groups))
 )]
 pub(crate) async fn groups(caller: Caller) -> Result<Answer<Groups>, Problem> {
-    let (groups, is_complete) = caller.session()?.dead_letters().await?;
+    let (groups, is_complete) = caller.session().await?.dead_letters().await?;
     let group = |group: courant::DeadGroup| Group {
         queue: group.queue,
         from: format!("queue:{}", group.from),

@@ -18,7 +18,6 @@ mod reply;
 pub(crate) mod rewind;
 pub(crate) mod schedules;
 pub(crate) mod search;
-pub(crate) mod sent;
 pub(crate) mod settings;
 pub(crate) mod sse;
 pub(crate) mod topics;

@@ -48,7 +48,7 @@ pub(crate) struct Entry {
 )]
 pub(crate) async fn me(caller: Caller, Query(entry): Query<Entry>) -> Result<Answer<Me>, Problem> {
     let caller = if entry.any_namespace { caller.in_own_namespace() } else { caller };
-    let session = caller.session()?;
+    let session = caller.session().await?;
     let view = session.view()?;
     let on_all = |one: &Operation| caller.principal().may_with_all(*one, caller.namespace());
     let may_all = Operation::ALL.into_iter().filter(on_all).map(Operation::as_str).collect();
@@ -103,7 +103,7 @@ pub(crate) struct Users {
 /// Requires the inspect permission for everything in all namespaces.
 #[utoipa::path(get, path = "/v1/users", tag = "overview", responses((status = 200, body = Users)))]
 pub(crate) async fn users(caller: Caller) -> Result<Answer<Users>, Problem> {
-    let (session, failed) = (caller.session()?, |refusal| Problem::about(refusal, "users"));
+    let (session, failed) = (caller.session().await?, |refusal| Problem::about(refusal, "users"));
     session.view().and_then(|view| view.allow_everywhere()).map_err(failed)?;
     let users = caller.connection.gate.broker.users();
     let counts = session.merged_connections(users.iter().map(|it| it.name.clone()).collect()).await;
@@ -191,7 +191,7 @@ impl From<courant::History> for History {
     get, path = "/v1/history", tag = "overview", responses((status = 200, body = History))
 )]
 pub(crate) async fn history(caller: Caller) -> Result<Answer<History>, Problem> {
-    let merged = caller.session()?.merged_history().await?;
+    let merged = caller.session().await?.merged_history().await?;
     Ok(Answer(History { missing_shards: merged.missing_shards(), ..merged.value.into() }))
 }
 
@@ -201,6 +201,6 @@ pub(crate) async fn history_of_queue(
     caller: Caller,
     Path(queue): Path<String>,
 ) -> Result<Answer<History>, Problem> {
-    let history = caller.session()?.queue_history(&queue).await;
+    let history = caller.session().await?.queue_history(&queue).await;
     Ok(Answer(history.map_err(|refusal| Problem::about(refusal, &queue))?.into()))
 }

@@ -52,7 +52,8 @@ pub(crate) fn no_such_policy(name: &str, is_operator: bool) -> Problem {
 /// The ordinary policies come first, and then the operator policies. There is only one page.
 #[utoipa::path(get, path = "/v1/policies", responses((status = 200, body = Page<Policy>)))]
 pub(crate) async fn list_policies(caller: Caller) -> Result<Answer<Page<Policy>>, Problem> {
-    let items = caller.session()?.policies()?.iter().map(|rule| object::policy(rule)).collect();
+    let items =
+        caller.session().await?.policies()?.iter().map(|rule| object::policy(rule)).collect();
     Ok(Answer(Page::new(items, None)))
 }
 
@@ -65,7 +66,7 @@ pub(crate) async fn policy(
     Path(name): Path<String>,
     Query(Which { operator }): Query<Which>,
 ) -> Result<Answer<Policy>, Problem> {
-    let all = caller.session()?.policies()?;
+    let all = caller.session().await?.policies()?;
     let rule = all.iter().find(|rule| rule.name == name && rule.is_operator == operator);
     rule.map(|rule| Answer(object::policy(rule))).ok_or_else(|| no_such_policy(&name, operator))
 }

@@ -279,7 +279,7 @@ pub(crate) async fn publish_one(
     payload: &[u8],
     level: ConfirmLevel,
 ) -> Result<Published, Problem> {
-    let mut session = caller.kept_session()?;
+    let mut session = caller.kept_session().await?;
     said.check()?;
     let mut headers = Vec::new();
     let properties = &properties_of(Some(said), &mut headers, session.now());
@@ -426,7 +426,7 @@ pub(crate) async fn many(
     Json(NewMessages { mut messages }): Json<NewMessages, 3>,
 ) -> Result<Answer<Outcomes>, Problem> {
     head.give_to_all(messages.iter_mut().map(|it| &mut it.properties))?;
-    let mut session = caller.kept_session()?;
+    let mut session = caller.kept_session().await?;
     if let Some(name) = output.job_queue {
         session.add_job_queue(name.as_bytes());
     }

@@ -98,7 +98,7 @@ struct Partial<T> {
 
 /// Runs a request, and responds with the fields of its answer.
 pub(crate) async fn run(caller: &Caller, request: Request) -> Reply {
-    response(caller.session()?.execute(&request).await?, Vec::new())
+    response(caller.session().await?.execute(&request).await?, Vec::new())
 }
 
 /// Like [`run`], with status 201.
@@ -108,7 +108,7 @@ pub(crate) async fn create(caller: &Caller, request: Request) -> Reply {
 
 /// Like [`run`], with status 204 and no body.
 pub(crate) async fn run_without_body(caller: &Caller, request: Request) -> Reply {
-    caller.session()?.execute(&request).await?;
+    caller.session().await?.execute(&request).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 

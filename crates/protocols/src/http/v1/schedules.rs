@@ -163,8 +163,10 @@ pub(crate) async fn upcoming(
     let count = input::count(count)?.unwrap_or(5);
     let calendar =
         Calendar::new(&cron, &zone).map_err(|why| Problem::about(Refusal::BadSchedule, &why))?;
-    let from_ms =
-        from.map_or_else(|| caller.session().map(|session| session.now().wall().0), Ok)?;
+    let from_ms = match from {
+        Some(ms) => ms,
+        None => caller.session().await?.now().wall().0,
+    };
     let next = calendar.upcoming(from_ms, count);
     let local = next.iter().map(|ms| calendar.local(*ms)).collect();
     Ok(Answer(Due { about: calendar.describe(), next, local }))

@@ -90,7 +90,7 @@ async fn find_queues(caller: &Caller, wanted: &Listing) -> Result<Page<Queue>, P
     let count = input::count(wanted.count)?.unwrap_or(100);
     let skip = wanted.after.as_deref().map(str::parse).transpose();
     let skip: usize = skip.map_err(|_| no_page())?.unwrap_or(0);
-    let session = caller.session()?;
+    let session = caller.session().await?;
     let find = Find {
         search: wanted.search.as_deref().unwrap_or_default(),
         sort: wanted.sort.map(SortBy::from).unwrap_or_default(),

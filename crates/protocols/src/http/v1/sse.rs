@@ -5,7 +5,6 @@
 //! up to it, and the stream resumes after it. Browsers reconnect automatically, so a stream ends
 //! when it reaches its limit of unacked messages, and the next one continues from there.
 
-use super::sent::{Sent, SentEvents};
 use crate::http::caller::{Caller, Connection};
 use crate::http::input::{Names, Path, Query};
 use crate::http::mailbox::{Format, LiveFrames, Mailbox, frames};
@@ -14,7 +13,6 @@ use crate::http::message::{Id, received, received_live};
 use crate::http::problem::Problem;
 use crate::http::v1::claim::write;
 use crate::net::write_buffer;
-use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
@@ -24,8 +22,10 @@ use courant::{
     Cause, Lease, LiveMessage, Message, MessageId, Session, SubscribeOptions, Subscribed, Tag,
     subscriber_queue,
 };
+use parking_lot::Mutex;
 use serde::Deserialize;
 use std::convert::Infallible;
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,13 +40,33 @@ const ENDED: &str = ": ended: ";
 /// The header that a browser sends when it reconnects.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
-/// Encodes messages as events.
+/// Encodes messages as events, and keeps the IDs of those that need an ack.
 #[derive(Default)]
-struct Events(Sent);
+struct Events(Mutex<Vec<MessageId>>);
+
+/// The stream of a durable subscriber.
+struct Subscriber {
+    queue: String,
+    /// Tells this stream from the subscriber's others.
+    id: u64,
+    events: Arc<Events>,
+    /// The number of events that the broker has been told.
+    noted: usize,
+}
+
+impl Subscriber {
+    fn note_events(&mut self, session: &mut Session) {
+        let new = self.events.0.lock()[self.noted..].to_vec();
+        if !new.is_empty() {
+            session.note_events(&self.queue, self.id, self.noted, &new);
+            self.noted += new.len();
+        }
+    }
+}
 
 impl Format for Events {
     fn message(&self, out: &mut Vec<u8>, _: Tag, message: &Message<'_>) {
-        self.0.push(message.id);
+        self.0.lock().push(message.id);
         let _ = write!(out, "id: {}\ndata: ", Id::new(message.id, Lease::NONE));
         received(message, |shown| write(out, &shown));
         out.extend_from_slice(b"\n\n");
@@ -76,6 +96,17 @@ struct Stream {
     taken: Vec<u8>,
     /// The number of messages until the stream ends.
     left: Option<u32>,
+    subscriber: Option<Subscriber>,
+}
+
+impl Drop for Stream {
+    /// Notes all events again, because a new leader does not know those of earlier terms.
+    fn drop(&mut self) {
+        if let Some(subscriber) = &mut self.subscriber {
+            subscriber.noted = 0;
+            subscriber.note_events(&mut self.session);
+        }
+    }
 }
 
 impl Stream {
@@ -90,6 +121,7 @@ impl Stream {
             () = self.connection.gate.stopped() => return None,
         };
         taken.ok()?;
+        self.subscriber.iter_mut().for_each(|it| it.note_events(&mut self.session));
         let mut events = Vec::with_capacity(self.taken.len());
         for frame in frames(&self.taken) {
             events.extend_from_slice(frame);
@@ -100,10 +132,16 @@ impl Stream {
         Some(events.into())
     }
 
-    /// Returns the response that streams the events of a session, and ends after `left` messages.
-    fn answer(caller: Caller, mailbox: Mailbox, session: Session, left: Option<u32>) -> Response {
-        let this =
-            Self { mailbox, session, connection: caller.connection, taken: Vec::new(), left };
+    /// Returns the response that streams the events of a session.
+    fn answer(
+        caller: Caller,
+        mailbox: Mailbox,
+        session: Session,
+        subscriber: Option<Subscriber>,
+    ) -> Response {
+        let (connection, left) =
+            (caller.connection, subscriber.as_ref().map(|_| UNACKNOWLEDGED_MAX));
+        let this = Self { mailbox, session, connection, taken: Vec::new(), left, subscriber };
         let outbox = Arc::clone(this.session.outbox());
         let abort = async move { outbox.revocation_deadline().await };
         let stream = futures_util::stream::unfold(this, |mut stream| async move {
@@ -145,7 +183,7 @@ pub(crate) async fn of_topic(
 ) -> Result<Response, Problem> {
     let format = Arc::new(Events::default());
     let (mailbox, outlet) = Mailbox::new(Arc::clone(&format), caller.client());
-    let mut session = caller.attach(outlet)?;
+    let mut session = caller.attach(outlet).await?;
     let frames = Arc::new(LiveFrames::new(format, 0));
     let to = Subscribed::Live(&topic, listen.key.as_bytes(), frames);
     let begun = session.subscribe(to, 0, SubscribeOptions::default()).await;
@@ -168,18 +206,16 @@ pub(crate) async fn of_topic(
 pub(crate) async fn of_subscriber(
     caller: Caller,
     Path((topic, subscriber)): Names,
-    Extension(streams): Extension<Arc<SentEvents>>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let (sent, queue) = (Sent::default(), subscriber_queue(&topic, &subscriber));
-    let key = (caller.namespace().to_owned(), queue.clone());
-    let (mailbox, outlet) = Mailbox::new(Arc::new(Events(sent.clone())), caller.client());
-    let mut session = caller.attach(outlet)?;
+    let (events, queue) = (Arc::<Events>::default(), subscriber_queue(&topic, &subscriber));
+    let (mailbox, outlet) = Mailbox::new(Arc::clone(&events), caller.client());
+    let mut session = caller.attach(outlet).await?;
     let last = headers.get(LAST_EVENT_ID).and_then(|last| last.to_str().ok());
     if let Some(last) = last.filter(|last| !last.is_empty()) {
         let (id, _) = Id::parse(last)?.parts();
-        let received: Vec<_> =
-            streams.received_with(&key, id).into_iter().map(|id| (id, None)).collect();
+        let received = session.events_up_to(&queue, id).await?;
+        let received: Vec<_> = received.into_iter().map(|id| (id, None)).collect();
         let done = session.settle_in(&queue, &received, courant::Verdict::Ack).await;
         done.map_err(|refusal| Problem::about(refusal, &queue))?;
     }
@@ -191,8 +227,8 @@ pub(crate) async fn of_subscriber(
     let source = Subscribed::Durable(&topic, b"", &subscriber);
     let begun = session.prepare_subscription(source, 0, options).await;
     begun.map_err(|refusal| Problem::about(refusal, &topic))?;
-    streams.add(key, sent);
     session.deliver_as_stream();
     session.begin_deliveries();
-    Ok(Stream::answer(caller, mailbox, session, Some(UNACKNOWLEDGED_MAX)))
+    let subscriber = Subscriber { queue, id: RandomState::new().hash_one(0), events, noted: 0 };
+    Ok(Stream::answer(caller, mailbox, session, Some(subscriber)))
 }

@@ -181,7 +181,7 @@ impl Format for Names {
 
 /// `GET /v1/ws`.
 pub(crate) async fn open(caller: Caller, upgrade: Upgrade) -> Result<Response, Problem> {
-    let (mut client, mailbox) = Client::new(caller, Names::default())?;
+    let (mut client, mailbox) = Client::new(caller, Names::default()).await?;
     Ok(upgrade.accept(&[], |socket| async move {
         if run(socket, &mailbox, &mut client).await {
             client.session.close();
@@ -338,10 +338,10 @@ pub(crate) struct Client<F> {
 }
 
 impl<F: Format> Client<F> {
-    pub(crate) fn new(caller: Caller, format: F) -> Result<(Self, Mailbox), Problem> {
+    pub(crate) async fn new(caller: Caller, format: F) -> Result<(Self, Mailbox), Problem> {
         let format = Arc::new(format);
         let (mailbox, outlet) = Mailbox::new(Arc::clone(&format), caller.client());
-        let session = caller.attach(outlet)?;
+        let session = caller.attach(outlet).await?;
         Ok((Self { caller, format, session, output_waits: Arc::default(), next_tag: 0 }, mailbox))
     }
 

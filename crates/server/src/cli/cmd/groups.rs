@@ -8,7 +8,7 @@ use clap::Command;
 const GROUPS: [(&str, &str); 9] = [
     ("Run a broker", "demo serve config"),
     ("Publish and consume", "pub sub get schedule push"),
-    ("Define queues and routing", "declare set policy bind unbind delete export plan apply"),
+    ("Define queues and routing", "declare set policy bind unbind rebind delete export plan apply"),
     ("Inspect and troubleshoot", "ls show top stats explain peek find status health"),
     ("Manage messages", "dlq retry cancel mv purge pause resume rewind fork dump"),
     ("Manage access", "user token role"),

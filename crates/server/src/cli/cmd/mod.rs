@@ -46,6 +46,7 @@ mod policy;
 mod publish;
 mod purge;
 mod push;
+mod rebind;
 mod reference;
 mod restore;
 mod rewind;
@@ -132,6 +133,7 @@ enum Command {
     Bind(bind::Bind),
     /// Remove a binding
     Unbind(bind::Bind),
+    Rebind(rebind::Rebind),
     Set(set::Set),
     #[command(subcommand)]
     Policy(policy::Policies),
@@ -226,6 +228,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Delete(delete) => run_client(delete.run()),
         Command::Bind(bind) => run_client(bind.run(true)),
         Command::Unbind(bind) => run_client(bind.run(false)),
+        Command::Rebind(rebind) => run_client(rebind.run()),
         Command::Set(set) => run_client(set.run()),
         Command::Policy(policy) => run_client(policy.run()),
         Command::Pause(pause) => run_client(pause.run(true)),
@@ -291,7 +294,11 @@ impl Command {
 fn print_done(json: bool, words: &[(&str, &str)]) -> anyhow::Result<()> {
     if json {
         let kind = |key| {
-            if key == "messages" { item::Kind::Count } else { item::Kind::Text }
+            if matches!(key, "messages" | "bindings") {
+                item::Kind::Count
+            } else {
+                item::Kind::Text
+            }
         };
         let members = words.iter().map(|(key, value)| (*key, item::json(kind(*key), value)));
         return print(&format!("{}\n", item::object(members)));

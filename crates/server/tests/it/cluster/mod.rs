@@ -5,6 +5,7 @@ mod commands;
 mod failover;
 mod forming;
 mod forwarding;
+mod limits;
 mod mistakes;
 mod placement;
 mod repair;

@@ -123,3 +123,17 @@ fn a_node_drains_its_links_and_their_loss_costs_no_attempt() {
     cluster[home].kill();
     await_one_ready(&cluster, owner, &quorum);
 }
+
+#[test]
+fn idle_nodes_keep_the_majority_for_a_peer_that_stops_with_them() {
+    let mut cluster = Cluster::launched(3, |node| node.set("COURANT_DRAIN", "60s"));
+    let node = cluster.follower();
+    let (mut busy, ack) = worker(&cluster, node, "jobs");
+    (0..3).for_each(|it| cluster[it].signal(Signal::TERM).unwrap());
+    // Idle nodes would exit in this time.
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    busy.line(&ack).unwrap();
+    (0..3).for_each(|it| assert!(cluster[it].wait_exit().unwrap().success()));
+    cluster.start_all();
+    assert!(cluster.client(node).drain("jobs").unwrap().is_empty());
+}

@@ -1,7 +1,8 @@
 //! Calls at every node of a cluster, and across leader changes.
 
+use courant_e2e::broker::site::{all_on, user};
 use courant_e2e::broker::until;
-use courant_e2e::cluster::Cluster;
+use courant_e2e::cluster::{Cluster, Node};
 
 use super::*;
 
@@ -22,8 +23,11 @@ fn pair(client: &Grpc, text: &str) -> [Call; 2] {
 }
 
 /// Starts three nodes that have `queue:q`, and connects to each.
-fn start_cluster() -> (Cluster, [Grpc; 3]) {
-    let cluster = Cluster::with_users(3, "");
+fn start_cluster(change: fn(&mut Node)) -> (Cluster, [Grpc; 3]) {
+    let cluster = Cluster::launched(3, |node| {
+        (node.configuration, node.user) = (user(ADMIN, &all_on("'#'")), Some(ADMIN.to_owned()));
+        change(node);
+    });
     cluster[0].call("PUT /v1/queues/q", "{}").unwrap().is(204);
     let clients = [0, 1, 2].map(|index| Grpc::connect(cluster[index].addresses.http).login(ADMIN));
     (cluster, clients)
@@ -31,7 +35,7 @@ fn start_cluster() -> (Cluster, [Grpc; 3]) {
 
 #[test]
 fn every_node_serves_calls() {
-    let (mut cluster, clients) = start_cluster();
+    let (mut cluster, clients) = start_cluster(|_| {});
     let (leader, follower) = (cluster.leader(), cluster.follower());
     for (index, client) in clients.iter().enumerate() {
         assert_eq!(client.request(CHECK, &()).receive_bytes().unwrap(), SERVING);
@@ -63,8 +67,8 @@ fn every_node_serves_calls() {
 }
 
 #[test]
-fn a_leader_change_ends_streams_but_not_connections() {
-    let (mut cluster, clients) = start_cluster();
+fn a_leader_change_ends_forwarded_streams_but_not_connections() {
+    let (mut cluster, clients) = start_cluster(Node::forward_connections);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let other = 3 - leader - follower;
     let calls = pair(&clients[follower], "before the transfer");
@@ -98,7 +102,7 @@ fn a_leader_change_ends_streams_but_not_connections() {
 
 #[test]
 fn a_call_that_waits_for_a_leader_ends_at_its_deadline() {
-    let (mut cluster, mut clients) = start_cluster();
+    let (mut cluster, mut clients) = start_cluster(|_| {});
     let follower = cluster.follower();
     for index in (0..3).filter(|index| *index != follower) {
         cluster[index].kill();

@@ -37,7 +37,7 @@ struct Round<'a> {
     uncertain: BTreeSet<String>,
     /// The bodies that have been published during a fault, which live subscriptions can miss.
     missable: BTreeSet<String>,
-    /// The names that have been declared as auto-delete.
+    /// The exchanges that have been declared as auto-delete.
     auto_delete: BTreeSet<String>,
     /// The first time at which a client has polled each subscriber of a topic.
     polled_at_ms: BTreeMap<String, u64>,
@@ -60,6 +60,7 @@ impl Round<'_> {
         let (start_ms, text) = (now_ms(), format!("{step:?}"));
         if let Step::Request(_, line) = step
             && Command(line).is_set("auto_delete")
+            && Command(line).destination(0).0 != "queue"
         {
             self.auto_delete.insert(Command(line).destination(0).1.replace('@', &self.tested.tag));
         }
@@ -88,7 +89,7 @@ impl Round<'_> {
                 |item: &String| words(item).any(|it| self.auto_delete.contains(&it));
             let mut extra = seen.iter().filter(|it| !expected.contains(it)).peekable();
             if extra.peek().is_some() && extra.all(is_auto_delete) {
-                trace::excuse(Exception::AutoDeleteRemains);
+                trace::excuse(Exception::AutoDeleteExchangeLags);
                 return Err(Interrupted);
             }
         }
@@ -179,17 +180,9 @@ impl Round<'_> {
         seen: &[String],
         expected: &[String],
     ) -> Option<Exception> {
-        let is_start = |it: &String| {
-            expected.iter().any(|all| all.starts_with(it.trim_end_matches([']', ')'])))
-        };
         let had =
             |counts: fn(FaultKind) -> bool| self.world.incidents.has_any_since(start_ms, counts);
         match step {
-            Step::Drain(..)
-                if had(|it| it == FaultKind::CleanStop) && seen.iter().all(is_start) =>
-            {
-                Some(Exception::EmptyWhileStopping)
-            }
             Step::Request(_, line)
                 if ["DELETE", "UNBIND"].contains(&Command(line).verb())
                     && seen == ["OK"]
@@ -206,7 +199,7 @@ impl Round<'_> {
                     })
                     && had(FaultKind::ends_brokers) =>
             {
-                Some(Exception::RepeatedSubscriptionEndsExchange)
+                Some(Exception::AutoDeleteExchangeLags)
             }
             // The exchange is gone, but the report of its deletion has not reached this node yet.
             Step::Publish(_)
@@ -216,7 +209,7 @@ impl Round<'_> {
                         seen == expected || self.is_ended_exchange(seen, expected)
                     }) =>
             {
-                Some(Exception::AutoDeleteRemains)
+                Some(Exception::AutoDeleteExchangeLags)
             }
             _ => None,
         }

@@ -2,9 +2,10 @@
 //!
 //! | Command | Meaning |
 //! | --- | --- |
-//! | `CONNECT [TOPIC BODY]` | Connects, with a will if that is given |
+//! | `CONNECT [TOPIC BODY [retained]]` | Connects, with a will if that is given |
 //! | `SUBSCRIBE FILTER QOS` | Subscribes |
 //! | `PUBLISH TOPIC QOS BODY`, `RETAIN TOPIC QOS BODY` | Publishes at `QoS` 1 or 2, to the end |
+//! | `POST TOPIC BODY` | Publishes at `QoS` 1, and does not wait |
 //! | `DISCONNECT [SECONDS]` | Disconnects, with a new session expiry if that is given |
 //! | `VANISH` | Closes the connection without a word |
 //! | `RECEIVE_MAX COUNT` | Sets the Receive Maximum of the next connections |
@@ -30,8 +31,8 @@ fn message(topic: &str, qos: &str, body: &str, is_retained: bool) -> Message {
 pub(super) async fn request(client: &mut MqttClient, command: &str) -> Result<&'static str, Lost> {
     match command.split(' ').collect::<Vec<_>>()[..] {
         ["CONNECT"] => client.try_connect(None).await.map_err(|_| Lost)?,
-        ["CONNECT", topic, body] => {
-            let will = message(topic, "1", body, false);
+        ["CONNECT", topic, body, ref retained @ ..] => {
+            let will = message(topic, "1", body, retained == ["retained"]);
             client.try_connect(Some(&will)).await.map_err(|_| Lost)?;
         }
         ["SUBSCRIBE", filter, qos] => client.subscribe(filter, number(qos)).await?,
@@ -44,6 +45,10 @@ pub(super) async fn request(client: &mut MqttClient, command: &str) -> Result<&'
             if message.qos == 2 {
                 client.release(id).await?;
             }
+        }
+        ["POST", topic, body] => {
+            let id = client.next_packet_id();
+            client.post(&message(topic, "1", body, false), id);
         }
         ["DISCONNECT"] => client.disconnect(),
         ["DISCONNECT", seconds] => client.disconnect_with_expiry(number(seconds)),

@@ -39,7 +39,7 @@ pub(super) async fn publish(
     }
     short("routing_key", key)?;
     let header = properties::encode(&Fields(fields.object("properties")?))?;
-    let mut session = caller.session_in(&vhost)?;
+    let mut session = caller.admitted_in(&vhost).await?;
     let routed =
         send(&caller, &mut session, (from_path(&exchange), key), &header, &payload).await?;
     Ok(Json(json!({"routed": routed})))
@@ -109,7 +109,7 @@ pub(super) async fn get(caller: Caller, Path((vhost, queue)): Names, fields: Fie
     };
     let count = fields.integer("count")?.unwrap_or(1).min(GET_MESSAGES_MAX);
     let truncate = fields.integer("truncate")?.unwrap_or(usize::MAX);
-    let mut session = caller.session_in(&vhost)?;
+    let mut session = caller.admitted_in(&vhost).await?;
     let about = |refusal| Problem::about(refusal, &queue);
     let (mut messages, mut ids, mut bytes) = (Vec::new(), Vec::new(), 0);
     while ids.len() < count && bytes < GET_BYTES_MAX {

@@ -175,7 +175,9 @@ pub(super) async fn show(
 }
 
 pub(super) async fn declare(caller: Caller, Path((vhost, name)): Names, fields: Fields) -> Status {
-    translate::declare_queue(&mut caller.session_in(&vhost)?, &name, &fields).await.map(declared)
+    translate::declare_queue(&mut caller.admitted_in(&vhost).await?, &name, &fields)
+        .await
+        .map(declared)
 }
 
 /// The conditions of a deletion.

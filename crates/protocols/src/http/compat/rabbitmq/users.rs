@@ -42,7 +42,8 @@ pub(super) async fn whoami(caller: Caller) -> Json<Value> {
 }
 
 pub(super) async fn ask(caller: &Caller, request: Request) -> Result<model::Answer, Problem> {
-    let mut session = caller.any_session()?.map_or_else(|| caller.session(), Ok)?;
+    let mut session =
+        caller.any_session()?.map_or_else(|| caller.session_in(caller.namespace()), Ok)?;
     Ok(session.execute(&request).await?)
 }
 

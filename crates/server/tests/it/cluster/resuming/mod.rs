@@ -1,5 +1,6 @@
 //! The clients of a surviving node see a leader change as a pause.
 
+mod http;
 mod mqtt;
 mod transactions;
 mod websocket;
@@ -13,7 +14,6 @@ use courant_e2e::broker::site::{ADMIN, PASSWORD, all_on, user};
 use courant_e2e::broker::until;
 use courant_e2e::client::{Client, field};
 use courant_e2e::cluster::{Cluster, Node};
-use courant_e2e::random::soak_seed;
 use courant_wire::amqp::method::id;
 use courant_wire::amqp::{Basic, MethodId};
 use rustix::process::Signal;
@@ -47,28 +47,6 @@ fn counts(client: &mut Client, queue: &str) -> [String; 2] {
 
 fn cluster_with(shards: u16) -> Cluster {
     if shards > 1 { Cluster::sharded(3, shards) } else { Cluster::busy(|_| {}) }
-}
-
-/// Changes the leaders while node 0 keeps running. After each change, `observe` gets its type.
-fn change_leaders(cluster: &mut Cluster, soak_rounds: usize, mut observe: impl FnMut(&str)) {
-    for round in 0..if soak_seed().is_some() { soak_rounds } else { 1 } {
-        let other = 1 + round % 2;
-        // Node 0 also takes turns as the leader.
-        for next in [0, other] {
-            observe("start");
-            if cluster.leader() != next {
-                cluster.lead(next);
-            }
-            observe("transfer");
-        }
-        cluster[other].kill();
-        observe("kill");
-        cluster.restart(other);
-        if cluster.shards() > 1 {
-            cluster.wait_balanced();
-            observe("rebalancing");
-        }
-    }
 }
 
 /// Publishes numbers with confirms, 20 at a time, and then an empty message.
@@ -144,7 +122,7 @@ fn see_no_close_gap_or_second_delivery(shards: u16) {
         for ((consumer, queue), received) in consumers.iter_mut().zip(&queues).zip(&received) {
             scope.spawn(move || consume(consumer, queue, received, longest_ms));
         }
-        change_leaders(&mut cluster, 100, |change| {
+        cluster.change_leaders(100, |change| {
             all_grow(&received, 100);
             assert_eq!(counts(&mut slow, "slow"), ["0", "1"]);
             pauses.entry(change.to_owned()).or_default().push(longest_ms.swap(0, SeqCst));
@@ -222,7 +200,7 @@ fn rpc_clients_get_every_reply_once() {
         scope.spawn(|| echo(server));
         scope.spawn(|| call(exclusive, "replies", &replies[0], &is_over));
         scope.spawn(|| call(direct, "amq.rabbitmq.reply-to", &replies[1], &is_over));
-        change_leaders(&mut cluster, 10, |_| all_grow(&replies, 10));
+        cluster.change_leaders(10, |_| all_grow(&replies, 10));
     });
     let names = || cluster[0].call("GET /api/queues", "").unwrap().json();
     until("the queues end with their clients", || names() == serde_json::json!([]));
@@ -562,4 +540,15 @@ fn a_resumed_connection_is_listed_and_can_be_closed() {
     cluster[node].call(&format!("DELETE /api/connections/{name}"), "").unwrap().is(204);
     let close = client.expect(id::CLOSE).unwrap();
     assert_eq!(close.text(), "CONNECTION_FORCED - an administrator closed the connection");
+}
+
+#[test]
+fn clients_outlast_an_election_with_a_long_timeout() {
+    let mut cluster = Cluster::launched(3, |it| it.set("COURANT_CLUSTER_ELECTION_TIMEOUT", "5s"));
+    let node = cluster.follower();
+    let mut client = amqp(&cluster[node]);
+    client.declare("own", 4, |_| {}).unwrap();
+    client.publish(("", "own"), Basic::default(), b"kept").unwrap();
+    cluster.kill_leader();
+    assert_eq!(client.get("own").unwrap().unwrap().body(), "kept");
 }

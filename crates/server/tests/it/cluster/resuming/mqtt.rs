@@ -12,7 +12,7 @@ use courant_wire::mqtt::{PacketKind, Version, reason};
 use rustix::process::Signal;
 use tokio_tungstenite::tungstenite::{self, WebSocket};
 
-use super::{PATIENCE, SetOnDrop, all_grow, change_leaders, cluster_with};
+use super::{PATIENCE, SetOnDrop, all_grow, cluster_with};
 
 const PINGREQ: [u8; 2] = [0xc0, 0];
 
@@ -104,7 +104,7 @@ fn messages_arrive_once(shards: u16) {
         for (client, received) in subscribers.into_iter().zip(&received) {
             scope.spawn(move || consume(client, received));
         }
-        change_leaders(&mut cluster, 50, |_| {
+        cluster.change_leaders(50, |_| {
             all_grow(&received, 10);
             watcher.send(&PINGREQ).unwrap();
             watcher.expect(PacketKind::PingResp).unwrap();
@@ -191,7 +191,7 @@ fn only_the_devices_of_a_lost_node_that_stay_away_have_their_wills_published() {
 fn a_websocket_survives_a_transfer_and_a_crash() {
     let mut cluster = Cluster::start(3);
     let mut socket = websocket(&cluster[0], "browser");
-    change_leaders(&mut cluster, 1, |_| {
+    cluster.change_leaders(1, |_| {
         let publish = packet(0x32, &[&text("clicks"), &[0, 7, 0], b"x"]);
         assert_eq!(exchange(&mut socket, publish)[0], 0x40);
     });

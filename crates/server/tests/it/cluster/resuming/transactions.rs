@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use courant_wire::amqp::method::id;
 use courant_wire::amqp::{Basic, MethodId};
 
-use super::{SetOnDrop, all_grow, amqp, change_leaders, cluster_with, counts};
+use super::{SetOnDrop, all_grow, amqp, cluster_with, counts};
 
 /// Each transaction replaces the number in the queue of every shard with the next one.
 #[test]
@@ -37,7 +37,7 @@ fn each_part_is_committed_once() {
                 commits[0].fetch_add(1, SeqCst);
             }
         });
-        change_leaders(&mut cluster, 20, |_| all_grow(&commits, 2));
+        cluster.change_leaders(20, |_| all_grow(&commits, 2));
     });
     for queue in &queues {
         assert_eq!(counts(&mut cluster.client(0), queue), ["1", "0"]);

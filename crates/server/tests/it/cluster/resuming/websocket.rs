@@ -12,7 +12,7 @@ use courant_wire::binary::{DecodedReply, Reply, decode_reply, request};
 use tokio_tungstenite::tungstenite::protocol::Role;
 use tokio_tungstenite::tungstenite::{self, Message, WebSocket};
 
-use super::{PATIENCE, change_leaders};
+use super::PATIENCE;
 
 pub(super) fn open(node: &Node, path: &str) -> WebSocket<TcpStream> {
     let stream = TcpStream::connect(node.addresses.http).unwrap();
@@ -71,7 +71,7 @@ fn amqp_and_binary_connections_keep_their_exclusive_queues() {
     let mut binary = open(&cluster[0], "/courant");
     call(&mut binary, |out| request::connect(out, 1, b"{}"));
     call(&mut binary, |out| request::line(out, 2, b"DECLARE queue:own durable:no exclusive:yes"));
-    change_leaders(&mut cluster, 1, |change| {
+    cluster.change_leaders(1, |change| {
         amqp.publish(("", "replies"), Basic::default(), change.as_bytes()).unwrap();
         amqp.expect(id::ACK).unwrap();
         assert_eq!(amqp.get("replies").unwrap().unwrap().body(), change);

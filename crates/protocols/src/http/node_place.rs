@@ -1,10 +1,11 @@
-//! Chooses the shard that serves an HTTP request in a cluster.
+//! Chooses where a cluster node serves an HTTP request.
 //!
-//! A request whose path names a queue, topic or exchange goes to the owner of that name. The
-//! handlers rely on this, so names are decoded exactly as their extractors decode them.
+//! The node's home serves all that can hold or change a message. The remaining routes read the
+//! state of a leader directly, so they are forwarded. Such a request goes to the owner of the name
+//! in its path. The handlers rely on this, so names are decoded exactly as their extractors do.
 
 use super::caller::Common;
-use axum::http::Uri;
+use axum::http::{Method, Uri};
 use courant::cluster::Layout;
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
@@ -12,9 +13,28 @@ use std::borrow::Cow;
 /// The most segments of a path that are needed to find its name.
 const SEGMENTS_MAX: usize = 7;
 
-/// Returns the home of a request, or `None` if any shard can serve it. The URI must have been
-/// rewritten by `forwarded::rewrite`.
-pub(super) fn of(uri: &Uri, layout: &Layout) -> Option<u16> {
+fn segments(uri: &Uri) -> Vec<&str> {
+    uri.path().split('/').skip(1).take(SEGMENTS_MAX).collect()
+}
+
+/// Returns true if a home can serve a request. The URI must have been rewritten by
+/// `forwarded::rewrite`.
+pub(super) fn is_for_home(method: &Method, uri: &Uri) -> bool {
+    match segments(uri)[..] {
+        ["courant" | "amqp" | "mqtt" | "ws"]
+        | ["v1", "ws"]
+        | ["v1", "topics", _, .., "events"]
+        | ["topics", _, "subscribers", _]
+        | ["api", "exchanges", _, _, "publish"]
+        | ["api", "queues", _, _, "get"] => true,
+        ["api", "queues", _, _] => method == Method::PUT,
+        ["api", ..] => false,
+        _ => !method.is_safe(),
+    }
+}
+
+/// Returns the shard of a forwarded request, or `None` if any shard can serve it.
+pub(super) fn shard_of_request(uri: &Uri, layout: &Layout) -> Option<u16> {
     if layout.count == 1 {
         return Some(0);
     }
@@ -26,8 +46,7 @@ pub(super) fn of(uri: &Uri, layout: &Layout) -> Option<u16> {
 }
 
 fn owner(uri: &Uri, layout: &Layout) -> Option<u16> {
-    let segments: Vec<&str> = uri.path().split('/').skip(1).take(SEGMENTS_MAX).collect();
-    let (namespace, name) = match segments[..] {
+    let (namespace, name) = match segments(uri)[..] {
         ["v1", "queues" | "topics" | "exchanges", name, ..] | ["topics", name, ..] => {
             let namespace = Common::of(uri).ok()?.namespace;
             (namespace.map_or(Cow::Borrowed("/"), Cow::Owned), name)
@@ -52,7 +71,7 @@ mod tests {
     const SHARDS: u16 = 16;
 
     fn home(uri: &str) -> Option<u16> {
-        of(&uri.parse().unwrap(), &Layout::new(SHARDS))
+        shard_of_request(&uri.parse().unwrap(), &Layout::new(SHARDS))
     }
 
     #[test]

@@ -1,9 +1,10 @@
-//! Commits an AMQP transaction that spans shards.
+//! Commits a transaction that spans shards, for AMQP and for `cluster.split_commits`.
 //!
 //! Each shard first checks its part, so a transaction that is bound to fail changes nothing. Then
 //! the shards commit their messages, and only afterward their acks. A failure can therefore leave
 //! some parts, but never an ack without all messages.
 
+use super::Router;
 use crate::session::Session;
 use crate::session::local::part::combine;
 use crate::session::local::publish::{Outgoing, Published};
@@ -11,7 +12,7 @@ use crate::session::local::transaction::TransactionError;
 use crate::session::local::way::{Share, Way};
 use courant_engine::exchange::PROVIDED;
 use courant_engine::{Refusal, Selector, Verdict};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The messages for one shard, each with its index in the transaction.
 type Messages<'a> = Vec<(usize, (Outgoing<'a>, &'a Way))>;
@@ -25,49 +26,59 @@ impl Session {
         batch: &[Outgoing<'_>],
         verdicts: &[(Selector, Verdict)],
     ) -> Result<(), TransactionError> {
-        match self.start_commit(batch, verdicts).await {
-            Err(it) if it.refusal == Refusal::CrossShard => {
-                Box::pin(self.commit_parts(batch, verdicts)).await
-            }
-            done => done,
-        }
+        self.router.start_commit(batch, verdicts, Split::SkippingMissing).await
     }
+}
 
-    async fn commit_parts(
+/// What becomes of a transaction that spans shards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Split {
+    /// It is committed in parts if the broker is configured so, and is rejected otherwise.
+    IfConfigured,
+    /// It is committed in parts, without the messages that have no destination.
+    SkippingMissing,
+}
+
+impl Router {
+    /// Commits a transaction in parts, with the deliveries of `queue` or else those of the session.
+    pub(super) async fn commit_parts(
         &mut self,
-        batch: &[Outgoing<'_>],
-        verdicts: &[(Selector, Verdict)],
+        (batch, ways): (&[Outgoing<'_>], &[Way]),
+        (queue, verdicts): (Option<&str>, &[(Selector, Verdict)]),
+        split: Split,
     ) -> Result<(), TransactionError> {
-        let ways = self.router.ways_of(batch).await;
-        let ways = ways.map_err(|refusal| TransactionError { place: 0, refusal })?;
         let mut messages = BTreeMap::<u16, Messages<'_>>::new();
-        for (index, (message, way)) in batch.iter().zip(&ways).enumerate() {
+        for (index, (message, way)) in batch.iter().zip(ways).enumerate() {
             for shard in way.shards.iter() {
                 messages.entry(shard).or_default().push((index, (*message, way)));
             }
         }
         let mut acks = BTreeMap::<u16, Vec<_>>::new();
         for verdict in verdicts {
-            acks.entry(self.router.delivered_by(verdict.0).unwrap_or(self.here()))
-                .or_default()
-                .push(*verdict);
+            let shard = queue.map(|name| self.owner(name)).or_else(|| self.delivered_by(verdict.0));
+            acks.entry(shard.unwrap_or(self.local.here())).or_default().push(*verdict);
         }
         let mut outcomes = vec![Err(Refusal::NoSuchQueue); batch.len()];
         for is_dry_run in [true, false] {
             for (shard, part) in &mut messages {
                 self.commit_messages(*shard, part, is_dry_run, &mut outcomes).await?;
             }
+            let mut missing = (0..).zip(&outcomes).filter(|_| split == Split::IfConfigured);
+            let placed: BTreeSet<_> = messages.values().flatten().map(|it| it.0).collect();
+            if let Some((place, &Err(refusal))) = missing.find(|it| !placed.contains(&it.0)) {
+                return Err(TransactionError { place, refusal });
+            }
             for (shard, part) in &acks {
-                let done = self.router.commit_on(*shard, &[], (None, part), is_dry_run).await;
+                let done = self.commit_on(*shard, &[], (queue, part), is_dry_run).await;
                 done.map_err(|it| TransactionError { place: batch.len(), ..it })?;
             }
         }
-        for ((message, way), outcome) in batch.iter().zip(&ways).zip(&outcomes) {
+        for ((message, way), outcome) in batch.iter().zip(ways).zip(&outcomes) {
             if outcome.is_ok_and(|it| it.is_unroutable) && way.shards.len() > 1 {
-                self.local().reporter.dropped("unroutable", self.name_of(message.to), 1);
+                self.local.reporter.dropped("unroutable", self.local.name_of(message.to), 1);
             }
         }
-        self.local_mut().buffers.outcomes = outcomes;
+        self.local.buffers.outcomes = outcomes;
         Ok(())
     }
 
@@ -81,11 +92,11 @@ impl Session {
     ) -> Result<(), TransactionError> {
         while !part.is_empty() {
             let batch: Vec<_> = part.iter().map(|it| it.1).collect();
-            let done = self.router.commit_on(shard, &batch, (None, &[]), is_dry_run).await;
+            let done = self.commit_on(shard, &batch, (None, &[]), is_dry_run).await;
             let Err(TransactionError { place, refusal }) = done else { break };
             let (place, (Outgoing { to, .. }, way)) = *part.get(place).unwrap_or(&part[0]);
             let is_optional =
-                way.share(shard) == Share::Further || PROVIDED.contains(&self.name_of(to));
+                way.share(shard) == Share::Further || PROVIDED.contains(&self.local.name_of(to));
             match refusal {
                 Refusal::NoSuchQueue | Refusal::NoSuchTopic => {}
                 Refusal::NoSuchExchange if is_optional => {}
@@ -95,7 +106,7 @@ impl Session {
                 outcomes[index] = outcomes[index].or(Err(refusal));
             }
         }
-        for (&(index, _), &new) in part.iter().zip(self.outcomes().iter().flatten()) {
+        for (&(index, _), &new) in part.iter().zip(self.local.outcomes().iter().flatten()) {
             outcomes[index] = Ok(outcomes[index].map_or(new, |old| combine(old, new)));
         }
         Ok(())
