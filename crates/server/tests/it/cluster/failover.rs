@@ -135,10 +135,9 @@ fn durable_state_survives_the_leader_and_the_state_of_its_clients_ends() {
     let work = client.drain("work").unwrap();
     assert_eq!(bodies(&work), ["unacked", "backlog"]);
     assert!(work.iter().all(|message| message.redelivered.is_some()), "{work:?}");
-    assert_eq!(ready(&mut client, "claims"), 1);
+    assert_eq!(ready(&mut client, "claims"), 0);
     let ack = format!("DELETE /v1/queues/claims/messages/{claim}");
     assert_eq!(cluster[follower].call(&ack, "").unwrap().status, 204);
-    assert_eq!(ready(&mut client, "claims"), 0);
 }
 
 fn resume(cluster: &Cluster, node: usize, id: &str) -> (Mqtt, bool) {

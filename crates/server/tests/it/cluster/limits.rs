@@ -45,7 +45,7 @@ fn an_unread_exclusive_queue_stops_at_the_limit_for_transient_queues() {
     let (mut client, body) = (cluster.client(node), [b'x'; 20_000]);
     client.line("DECLARE queue:unread durable:no exclusive:yes overflow:reject").unwrap();
     let error = (0..2000).find_map(|_| client.publish("queue:unread", &body).err());
-    assert!(error.unwrap().to_string().contains("transient"));
+    assert!(format!("{error:?}").contains("memory-full"), "{error:?}");
     client.line("PURGE queue:unread").unwrap();
     until("it has capacity again", || client.publish("queue:unread", &body).is_ok());
 }
@@ -90,7 +90,7 @@ fn a_global_prefetch_applies_to_all_shards_together() {
 
 #[test]
 fn a_commit_across_shards_names_the_option_that_allows_it() {
-    let mut cluster = Cluster::sharded(3, 3);
+    let mut cluster = Cluster::sharded_with(3, 3, |it| "[cluster]".clone_into(&mut it.configuration));
     let (queues, mut client) = (queues(&cluster), cluster.client(0));
     let begin = |client: &mut Client| {
         client.line("BEGIN").unwrap();

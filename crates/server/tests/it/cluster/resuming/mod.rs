@@ -379,8 +379,11 @@ fn a_stopping_node_closes_a_blocked_publisher_after_its_idle_clients() {
 }
 
 #[test]
-fn http_claims_stay_hidden_through_a_transfer_and_a_stop() {
-    let mut cluster = Cluster::launched(3, long_drain);
+fn claims_that_no_home_holds_stay_hidden_through_a_transfer_and_a_stop() {
+    let mut cluster = Cluster::new(3);
+    cluster.nodes.iter_mut().for_each(long_drain);
+    cluster[0].forward_connections();
+    cluster.start_all();
     cluster.lead(1);
     let claim = |cluster: &Cluster| {
         let claimed = cluster[0].call("POST /v1/queues/jobs/claim?lease=1h", "").unwrap().is(200);
@@ -404,6 +407,7 @@ fn http_claims_stay_hidden_through_a_transfer_and_a_stop() {
     settle(&cluster, "snooze", &late);
     claim(&cluster).unwrap();
     cluster.lead(2);
+    let mut client = cluster.client(1);
     assert_eq!(counts(&mut client, "jobs"), ["0", "0"]);
     settle(&cluster, "nack", &earlier);
     for action in ["reject", "extend"] {
