@@ -69,6 +69,9 @@ impl Home {
     /// Waits a few seconds for the leader of shard 0. Returns false if the cluster cannot use
     /// homes, because a node runs an earlier release.
     pub async fn is_usable(&self) -> Result<bool, Refused> {
+        if self.is_connected() {
+            return Ok(true);
+        }
         let mut status = self.streams[0].status.subscribe();
         let within = self.partition.shards.timers().election();
         let found = timeout(within, status.wait_for(|it| *it != Status::Waiting)).await;

@@ -49,7 +49,13 @@ impl WillId {
     /// Returns a version of the retained messages from the time when [`Wills::add_due`] was called.
     #[doc(hidden)]
     pub fn version_when_due(self) -> Option<u64> {
-        self.1.and(self.0).map(|id| id.seq)
+        self.1.and(self.version())
+    }
+
+    /// Returns a version of the retained messages from the time when the will was stored.
+    #[doc(hidden)]
+    pub fn version(self) -> Option<u64> {
+        self.0.map(|id| id.seq)
     }
 
     /// Returns the time that [`Wills::add_due`] has stored.

@@ -339,7 +339,7 @@ impl Session {
         batch: &[Outgoing<'_>],
         verdicts: &[(Selector, Verdict)],
     ) -> Result<(), TransactionError> {
-        self.router.start_commit(batch, verdicts, Split::IfConfigured).await
+        self.router.start_commit(batch, verdicts, Split::Native).await
     }
 
     /// Like `commit`, for the unacked deliveries of a queue, whichever session holds them. Requires

@@ -7,6 +7,7 @@ use crate::limits::SHARD;
 use crate::stats::Stats;
 use courant_engine::queue::chunks::Position;
 use courant_engine::{Handle, Lease, MessageId, Operation, Refusal, Verdict};
+use courant_storage::Urgency;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -88,6 +89,7 @@ impl Call for SettleIn<'_> {
     }
 
     async fn run(self, session: &mut ShardSession) -> Self::Reply {
+        let is_final = self.repeat() == Repeat::Fail && session.resumable.is_some();
         let Self { queue, messages, verdict } = self;
         let (verdict, text) = verdict;
         let shard = Arc::clone(&session.shard);
@@ -128,6 +130,11 @@ impl Call for SettleIn<'_> {
         Stats::add(&shard.stats.settled, done);
         if verdict.is_reject() {
             Stats::add(&shard.stats.rejected, done);
+        }
+        // The next leader would not run this call again, so its reply has to be certain.
+        if is_final {
+            let ticket = session.settles_queued(Urgency::Now).await;
+            session.outbox.committed(ticket).await?;
         }
         // The previous leader may have removed a message for this call.
         if session.may_be_repeated() && !matches!(verdict, Verdict::Extend(_)) {

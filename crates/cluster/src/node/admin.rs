@@ -128,12 +128,17 @@ pub(super) async fn remove(core: &Core, name: &str) -> Result<(), Refused> {
 
 /// Makes shard 0 record a larger number of shards, and waits until they can be used.
 pub(super) async fn add_shards(core: &Arc<Core>, count: u16) -> Result<(), Refused> {
-    let deadline = clock::now() + GROWTH_TIMEOUT;
+    let (start, mut all_online) = (clock::now(), clock::now());
+    let mut may_wait = || {
+        if status::report(core).nodes.iter().all(|it| it.online) {
+            all_online = clock::now();
+        }
+        start.elapsed() < GROWTH_TIMEOUT && all_online.elapsed() < core.timers().patience()
+    };
     // On a busy machine, a node can respond late, and a leader can change.
     let layout = loop {
-        let is_last = clock::now() + request_timeout(core) > deadline;
         match request_shards(core, count).await {
-            Err(Unmet::ForNow(_)) if !is_last && are_all_online(core) => sleep(POLL).await,
+            Err(Unmet::ForNow(_)) if may_wait() => sleep(POLL).await,
             Err(Unmet::ForNow(error) | Unmet::Final(error)) => return Err(error),
             Ok(layout) => break layout,
         }
@@ -146,10 +151,9 @@ pub(super) async fn add_shards(core: &Arc<Core>, count: u16) -> Result<(), Refus
     };
     let mut added = std::pin::pin!(added);
     while timeout(core.timers().election(), added.as_mut()).await.is_err() {
-        if !are_all_online(core) {
-            return Err(conflict(growth::UNFINISHED));
-        } else if clock::now() > deadline {
-            return Err(conflict(STILL_GROWING));
+        if !may_wait() {
+            let is_slow = start.elapsed() >= GROWTH_TIMEOUT;
+            return Err(conflict(if is_slow { STILL_GROWING } else { growth::UNFINISHED }));
         }
     }
     Ok(())
@@ -159,10 +163,6 @@ pub(super) async fn add_shards(core: &Arc<Core>, count: u16) -> Result<(), Refus
 enum Unmet {
     ForNow(Refused),
     Final(Refused),
-}
-
-fn are_all_online(core: &Core) -> bool {
-    status::report(core).nodes.iter().all(|it| it.online)
 }
 
 /// Stores the wanted number of shards, and returns the layout that preceded it.

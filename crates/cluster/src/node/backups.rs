@@ -101,7 +101,10 @@ pub(super) async fn pause_if_requested(core: &Core, paths: &Paths) {
         while start.elapsed() < PAUSE_MAX && is_still() && exists(&paused).await {
             sleep(POLL).await;
         }
+        // The backup must not take the file for a sign that the pause has lasted.
+        let path = paused.clone();
+        drop(blocking(move || fs::remove_file(path)).await);
         drop(pauses);
     }
-    blocking(move || drop([request, paused].map(fs::remove_file))).await;
+    blocking(move || drop(fs::remove_file(request))).await;
 }

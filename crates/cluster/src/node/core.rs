@@ -81,6 +81,8 @@ pub(super) struct Condition {
     pub(super) is_open: AtomicBool,
     pub(super) is_draining: AtomicBool,
     pub(super) is_drained: AtomicBool,
+    /// When the shutdown began.
+    pub(super) drain_start: OnceLock<Instant>,
     pub(super) has_diverged: AtomicBool,
     /// When a sync was last seen to be overdue.
     pub(super) stalled: Mutex<Option<Instant>>,

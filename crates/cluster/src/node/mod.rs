@@ -168,6 +168,7 @@ impl Node {
     /// shutdown would disconnect. Returns the number of jobs that are still unacked.
     pub async fn drain(&self, patience: Duration) -> usize {
         self.core.condition.is_draining.store(true, Ordering::Relaxed);
+        self.core.condition.drain_start.get_or_init(crate::clock::now);
         let transfers = self.core.members().map(|member| drain::hand_over(&self.core, member));
         let _ = timeout(self.core.timers().offline(), join_all(transfers)).await;
         let mut unacked = vec![None; self.core.used_shards().len()];
@@ -175,10 +176,12 @@ impl Node {
         usize::try_from(unacked.iter().flatten().sum::<u64>()).unwrap_or(usize::MAX)
     }
 
-    /// Keeps voting and leading while another node that is shutting down still has clients, for up
-    /// to `patience`. Call it once this node's own clients are gone.
+    /// Keeps voting and leading while another node that is shutting down still has clients, until
+    /// `patience` after [`Self::drain`] began. Call it once this node's own clients are gone.
     pub async fn await_draining_peers(&self, patience: Duration) {
         self.core.condition.is_drained.store(true, Ordering::Relaxed);
+        let spent = self.core.condition.drain_start.get().map(crate::clock::Instant::elapsed);
+        let patience = patience.saturating_sub(spent.unwrap_or_default());
         let _ = timeout(patience, drain::await_peers(&self.core)).await;
     }
 

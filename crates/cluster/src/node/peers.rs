@@ -28,6 +28,8 @@ pub(super) struct Peer {
     pub(super) hello: Option<Arc<Hello>>,
     /// When the node last responded.
     pub(super) heard: Option<Instant>,
+    /// Set if its machine has refused the last connection.
+    pub(super) refused: Option<Instant>,
     /// Since when only other nodes have reached it.
     missed_since: Option<Instant>,
     timers: Timers,
@@ -46,11 +48,6 @@ impl Peer {
     pub(super) fn online(&self) -> Option<&Arc<Hello>> {
         let is_online = self.error.is_none() && clock::is_within(self.heard, self.timers.offline());
         self.hello.as_ref().filter(|_| is_online)
-    }
-
-    /// Returns true if the node's machine has refused the last connection.
-    pub(super) fn is_refused(&self) -> bool {
-        self.error.as_deref() == Some(REFUSED)
     }
 
     /// Estimates the node's wall clock now.
@@ -75,21 +72,24 @@ impl std::ops::Deref for Online {
 
 /// The other nodes, by address.
 #[derive(Debug)]
-pub(super) struct Peers(Mutex<BTreeMap<String, Peer>>, Timers);
+pub(super) struct Peers {
+    by_address: Mutex<BTreeMap<String, Peer>>,
+    timers: Timers,
+}
 
 impl Peers {
     pub(super) fn new(timers: Timers) -> Self {
-        Self(Mutex::default(), timers)
+        Self { by_address: Mutex::default(), timers }
     }
 
     fn unknown(&self) -> Peer {
-        Peer { timers: self.1, ..Peer::default() }
+        Peer { timers: self.timers, ..Peer::default() }
     }
 
     /// Notes which offline nodes the others reach. Returns true if there are any.
     pub(super) fn note_missed(&self) -> bool {
         let online = self.online();
-        let mut peers = self.0.lock();
+        let mut peers = self.by_address.lock();
         for (address, peer) in &mut *peers {
             let is_missed = peer.online().is_none()
                 && !peer.is_misconfigured
@@ -101,20 +101,20 @@ impl Peers {
 
     /// Returns the nodes that only others have reached for longer than a new connection can take.
     pub(super) fn cut_off(&self) -> Vec<String> {
-        let limit = self.1.response() + self.1.ping_interval() / 2;
-        let peers = self.0.lock();
+        let limit = self.timers.response() + self.timers.ping_interval() / 2;
+        let peers = self.by_address.lock();
         let cut =
             peers.iter().filter(|it| it.1.missed_since.is_some_and(|it| it.elapsed() > limit));
         cut.map(|(address, _)| address.clone()).collect()
     }
 
     pub(super) fn all(&self) -> BTreeMap<String, Peer> {
-        self.0.lock().clone()
+        self.by_address.lock().clone()
     }
 
     /// Returns the `Hello` of every node that is online.
     pub(super) fn online(&self) -> Vec<Arc<Hello>> {
-        self.0.lock().values().filter_map(Peer::online).cloned().collect()
+        self.by_address.lock().values().filter_map(Peer::online).cloned().collect()
     }
 
     /// Returns the report of a member of any shard if it is online.
@@ -128,7 +128,7 @@ impl Peers {
     }
 
     fn latest(&self, is_wanted: impl Fn(&Report) -> bool) -> Option<Online> {
-        let peers = self.0.lock();
+        let peers = self.by_address.lock();
         let found = peers.values().filter_map(Peer::online).filter_map(|hello| {
             let index = hello.reports.iter().position(&is_wanted)?;
             Some(Online { host: Arc::clone(hello), index })
@@ -139,12 +139,12 @@ impl Peers {
     /// Estimates the wall clock of a member of shard 0, even if it is offline.
     pub(super) fn wall_ms(&self, id: u64) -> Option<u64> {
         let is_it = |peer: &&Peer| peer.hello.as_ref().is_some_and(|hello| hello.node == id);
-        self.0.lock().values().find(is_it)?.wall_ms()
+        self.by_address.lock().values().find(is_it)?.wall_ms()
     }
 
     /// Forgets all other nodes, and returns those that have not been greeted within `interval`.
     pub(super) fn take_due(&self, addresses: Vec<String>, interval: Duration) -> Vec<String> {
-        let mut peers = self.0.lock();
+        let mut peers = self.by_address.lock();
         peers.retain(|address, _| addresses.contains(address));
         let is_due = |address: &String| {
             let peer = peers.entry(address.clone()).or_insert_with(|| self.unknown());
@@ -167,10 +167,11 @@ impl Peers {
         options: &ClusterOptions,
     ) -> Option<Arc<Hello>> {
         let start = clock::now();
-        let result = tokio::time::timeout(self.1.offline(), client.call(Method::Hello, ())).await;
+        let result =
+            tokio::time::timeout(self.timers.offline(), client.call(Method::Hello, ())).await;
         let result = result.unwrap_or_else(|_| Err(Status::unavailable("it does not respond")));
         let is_accurate = start.elapsed() <= ACCURATE_WITHIN;
-        let mut peers = self.0.lock();
+        let mut peers = self.by_address.lock();
         let peer = peers.entry(address.to_owned()).or_insert_with(|| self.unknown());
         peer.is_pending = false;
         match result.and_then(|hello| check(hello, address, cluster, options)) {
@@ -178,7 +179,7 @@ impl Peers {
                 if is_accurate || peer.wall.is_none() {
                     peer.wall = Some((hello.wall_ms, clock::now()));
                 }
-                (peer.error, peer.is_misconfigured) = (None, false);
+                (peer.error, peer.refused, peer.is_misconfigured) = (None, None, false);
                 (peer.hello, peer.heard) = (Some(Arc::new(hello)), Some(clock::now()));
                 peer.hello.clone().filter(|_| is_accurate)
             }
@@ -195,6 +196,7 @@ impl Peers {
                     tracing::warn!(node = address, error, "a node is offline");
                 }
                 peer.error = Some(error.to_owned());
+                peer.refused = (error == REFUSED).then(clock::now);
                 None
             }
         }

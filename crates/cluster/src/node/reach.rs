@@ -4,12 +4,15 @@ use super::core::Core;
 use super::peers::Peer;
 use super::view::View;
 use super::watch;
+use crate::clock;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval between greetings while a leader waits for a home.
 const GREETING_INTERVAL: Duration = Duration::from_millis(40);
+/// No node starts and joins within this time.
+const CURRENT_WITHIN: Duration = Duration::from_millis(150);
 
 /// Returns the addresses of the nodes to which this one has a working connection.
 pub(super) fn reached(core: &Core) -> Vec<String> {
@@ -24,19 +27,23 @@ pub(super) fn silence(core: &Arc<Core>, process: u64) -> Option<Duration> {
     }
     watch::greet_due(core, GREETING_INTERVAL);
     let (peers, online) = (core.peers.all(), core.peers.online());
-    let run_of = |peer: &Peer| peer.hello.as_ref().map(|it| it.run);
-    // An unknown process can only belong to a node that has never responded.
-    let run = Some(process).filter(|_| peers.values().any(|it| run_of(it) == Some(process)));
+    let runs_it = |peer: &Peer| peer.hello.as_ref().is_some_and(|it| it.run == process);
+    let is_known = peers.values().any(runs_it);
     let silence = |(address, peer): (&String, &Peer)| {
-        if peer.hello.as_ref().is_some_and(|it| it.is_stopping) {
-            None
-        } else if peer.online().is_none() && online.iter().any(|it| it.reached.contains(address)) {
-            Some(Duration::ZERO)
-        } else {
-            (!peer.is_refused()).then(|| peer.heard.unwrap_or(core.started).elapsed())
+        let since_heard = peer.heard.unwrap_or(core.started).elapsed();
+        let is_relayed =
+            peer.online().is_none() && online.iter().any(|it| it.reached.contains(address));
+        let silence = if is_relayed { Duration::ZERO } else { since_heard };
+        if is_known {
+            let is_stopping = peer.hello.as_ref().is_some_and(|it| it.is_stopping);
+            let is_gone = is_stopping || peer.refused.is_some() && !is_relayed;
+            return (runs_it(peer) && !is_gone).then_some(silence);
         }
+        // Any node can have restarted since its last greeting.
+        let is_current = clock::is_within(peer.refused.or(peer.heard), CURRENT_WITHIN);
+        (!is_current).then_some(if peer.refused.is_some() { Duration::ZERO } else { silence })
     };
-    peers.iter().filter(|(_, peer)| run_of(peer) == run).filter_map(silence).min()
+    peers.iter().filter_map(silence).min()
 }
 
 /// Returns the pairs of running nodes of which one cannot reach the other.

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 /// The size limit of a JSON request body. A raw payload is limited by the maximum message size.
 pub(crate) const JSON_BYTES_MAX: usize = 32 << 20;
 /// The time limit for receiving a body. It grows by one second for every 4 KB received.
-const BODY_WITHIN: Duration = Duration::from_secs(30);
+pub(super) const BODY_WITHIN: Duration = Duration::from_secs(30);
 const BODY_BYTES_A_MS: usize = 4;
 
 /// A JSON body. The content type is ignored, because `curl -d` labels everything as a form.

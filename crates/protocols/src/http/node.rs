@@ -8,6 +8,7 @@
 
 use super::compat::rabbitmq;
 use super::guard::{self, Allowed};
+use super::input::BODY_WITHIN;
 use super::node_routes::{self, Context};
 use super::problem::Problem;
 use super::rate::Rate;
@@ -255,9 +256,10 @@ impl Client {
             return self.forward(shard, request.map(Body::new)).await;
         }
         let (head, body) = request.into_parts();
-        let body = axum::body::to_bytes(Body::new(body), REPEATED_BYTES_MAX).await;
+        let body = axum::body::to_bytes(Body::new(body), REPEATED_BYTES_MAX);
+        let body = tokio::time::timeout(BODY_WITHIN, body).await.ok().and_then(Result::ok);
         let body =
-            body.map_err(|_| Problem::bad("the request body is incomplete; send it again"))?;
+            body.ok_or_else(|| Problem::bad("the request body is incomplete; send it again"))?;
         let mut attempts = 1;
         loop {
             let request = Request::from_parts(head.clone(), Body::from(body.clone()));
@@ -278,7 +280,7 @@ impl Client {
     /// Returns the way to the node's home, unless it has none that the leaders accept.
     async fn usable_home(&self) -> Result<Option<&Responder>, Refused> {
         let Some((home, _)) = &self.node.home else { return Ok(None) };
-        let is_usable = home.is_connected() || home.is_usable().await?;
+        let is_usable = home.is_usable().await?;
         Ok(self.home.as_ref().filter(|_| is_usable))
     }
 

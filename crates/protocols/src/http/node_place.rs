@@ -1,8 +1,9 @@
 //! Chooses where a cluster node serves an HTTP request.
 //!
-//! The node's home serves all that can hold or change a message. The remaining routes read the
-//! state of a leader directly, so they are forwarded. Such a request goes to the owner of the name
-//! in its path. The handlers rely on this, so names are decoded exactly as their extractors do.
+//! The node's home serves the routes that publish or deliver, and all changes under `/v1`. The
+//! others use the state of a leader directly, so they are forwarded. Such a request goes to the
+//! owner of the name in its path. The handlers rely on this, so names are decoded exactly as their
+//! extractors do.
 
 use super::caller::Common;
 use axum::http::{Method, Uri};
@@ -18,7 +19,7 @@ fn segments(uri: &Uri) -> Vec<&str> {
 }
 
 /// Returns true if a home can serve a request. The URI must have been rewritten by
-/// `forwarded::rewrite`.
+/// `forwarded::rewrite`. The handler of such a route must not use `Caller::session_in` directly.
 pub(super) fn is_for_home(method: &Method, uri: &Uri) -> bool {
     match segments(uri)[..] {
         ["courant" | "amqp" | "mqtt" | "ws"]

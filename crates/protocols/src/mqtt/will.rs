@@ -45,6 +45,12 @@ struct Versions {
     of_topic: Option<u64>,
 }
 
+/// Returns the message of a will, and the size of its packet.
+fn stored_message(will: &StoredWill) -> Option<(Publish<'_>, usize)> {
+    let Read::Packet(packet) = packet::read(&will.packet, PACKET_BYTES_MAX) else { return None };
+    Some((Publish { id: 0, ..Publish::read(&packet, Version::V5).ok()? }, packet.size))
+}
+
 impl Will {
     /// Checks that a client may publish its will, before its CONNECT has any effect. A bridge's
     /// state is exempt, because a bridge must be able to connect without that permission.
@@ -149,16 +155,10 @@ impl Will {
 
     /// Returns true if the will is retained, and [`Self::is_outdated`].
     async fn is_replaced(&self, door: &MqttDoor, first: &mut Option<Versions>) -> bool {
-        let Some(publish) = self.message().filter(|it| it.0.is_retained) else { return false };
-        self.is_outdated(door, publish.0.topic, first).await == Ok(true)
-    }
-
-    /// Returns the message, and the size of its packet.
-    fn message(&self) -> Option<(Publish<'_>, usize)> {
-        let Read::Packet(packet) = packet::read(&self.stored.packet, PACKET_BYTES_MAX) else {
-            return None;
+        let Some(publish) = stored_message(&self.stored).filter(|it| it.0.is_retained) else {
+            return false;
         };
-        Some((Publish { id: 0, ..Publish::read(&packet, Version::V5).ok()? }, packet.size))
+        self.is_outdated(door, publish.0.topic, first).await == Ok(true)
     }
 
     /// Tries once to publish the will, with the current permissions of its user. The first attempt
@@ -170,7 +170,7 @@ impl Will {
         key: &[u8],
         first: &mut Option<Versions>,
     ) -> Result<(), Refusal> {
-        let (publish, bytes) = self.message().ok_or(Refusal::BadFrame)?;
+        let (publish, bytes) = stored_message(&self.stored).ok_or(Refusal::BadFrame)?;
         if publish.is_retained && self.is_outdated(door, publish.topic, first).await? {
             return Ok(());
         }
@@ -329,12 +329,26 @@ impl Handler {
 pub(super) async fn recover(door: &Arc<MqttDoor>) -> Result<(), Refusal> {
     let (wills, client_ids) = (door.state.wills().await?, door.state.client_ids());
     let all = wills.recover().await?;
-    let version = Some(door.state.retained().await?.version());
+    let retained = door.state.retained().await?;
+    let version = Some(retained.version());
+    let connected = all.iter().filter(|(_, it)| client_ids.is_held(&it.client_id));
+    let connected: HashMap<_, _> = connected.map(|(id, it)| (it.packet.clone(), *id)).collect();
+    // A device can have returned with another ID, and have retained its status under an earlier
+    // leader that was still waiting for the device's previous node.
+    let has_returned = |id: WillId, stored: &StoredWill| {
+        let since =
+            connected.get(&stored.packet)?.version().filter(|it| Some(*it) > id.version())?;
+        let (will, _) = stored_message(stored).filter(|it| it.0.is_retained)?;
+        Some(retained.get(will.topic, door.state.clock().now_ms())?.version() > since)
+    };
     // A crash can interrupt the replacement of a record.
     let dated = all.iter().enumerate().filter(|(_, (id, _))| id.due().is_some());
     let last: HashMap<_, _> = dated.map(|(at, (_, it))| (it.client_id.clone(), at)).collect();
     for (at, (id, stored)) in all.into_iter().enumerate() {
-        if client_ids.is_held(&stored.client_id) || last.get(&stored.client_id) > Some(&at) {
+        if client_ids.is_held(&stored.client_id)
+            || last.get(&stored.client_id) > Some(&at)
+            || has_returned(id, &stored) == Some(true)
+        {
             wills.remove(id).await?;
             continue;
         }

@@ -210,7 +210,7 @@ async fn deliver(
         };
         let Some(batch) = batch else { break };
         if let Some((home, on_home)) = home.as_ref().zip(on_home.as_mut()) {
-            match if home.is_connected() { Ok(true) } else { home.is_usable().await } {
+            match home.is_usable().await {
                 Ok(true) => {
                     on_home.publish(&batch.commands).await;
                     continue;

@@ -26,8 +26,8 @@ use crate::config::Settings;
 use crate::serve::tasks::Tasks;
 use crate::shards;
 
-/// The time that another node may need after its drain, to close its connections.
-const PEER_CLOSE_TIME: Duration = Duration::from_secs(1);
+/// The time that another node may need besides its drain, to hand over and close its connections.
+const PEER_CLOSE_TIME: Duration = Duration::from_secs(5);
 
 /// The owner of the data directory or database.
 pub(crate) enum Backend {

@@ -94,6 +94,9 @@ impl FaultKind {
     }
 }
 
+/// The time after which the leaders at a cut link hand over to the third node.
+const CUT_NOTICED_MS: u64 = 5_000;
+
 /// One fault of a plan.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Fault {
@@ -263,6 +266,15 @@ impl World {
         }
     }
 
+    fn move_leaders_to(&self, node: usize) {
+        let leaders = (0..self.shards).filter_map(|it| self.group(it).state.lock().leader);
+        for leader in
+            leaders.filter(|it| it.node.index != node && self.can_talk(it.node.index, node))
+        {
+            leader.successor.send_replace(Some(node));
+        }
+    }
+
     async fn strike_cluster(&self, Fault { kind, shard, lasts_ms, .. }: Fault, index: usize) {
         let group = self.group(shard);
         let leader = group.state.lock().leader;
@@ -296,7 +308,12 @@ impl World {
                 };
                 cuts.fetch_add(1, Relaxed);
                 self.tick();
-                self.outlast(lasts_ms).await;
+                let noticed_ms = if kind == FaultKind::CutLink { CUT_NOTICED_MS } else { u64::MAX };
+                self.outlast(lasts_ms.min(noticed_ms)).await;
+                if let Some(rest_ms) = lasts_ms.checked_sub(noticed_ms) {
+                    self.move_leaders_to((index + 2) % NODES);
+                    self.outlast(rest_ms).await;
+                }
                 cuts.fetch_sub(1, Relaxed);
             }
             _ => {

@@ -131,8 +131,17 @@ impl World {
             self.tick_group(shard);
             let leader = self.committing_leader(shard);
             self.incidents.note_leader(shard, leader.is_some(), self.leader(shard).is_some());
+            // A leader needs the others for some requests. Only further faults keep it at a cut link.
+            let is_cut_from = |other: usize| {
+                leader.is_some_and(|it| {
+                    it != other && self.connection(it, other).cuts.load(Relaxed) > 0
+                })
+            };
+            let is_cut =
+                (0..self.shards).filter_map(|it| self.committing_leader(it)).any(is_cut_from);
             for node in 0..NODES {
-                let is_reached = leader.is_some_and(|it| it == node || self.can_talk(it, node));
+                let is_reached =
+                    !is_cut && leader.is_some_and(|it| it == node || self.can_talk(it, node));
                 self.incidents.note_contact((node, shard), is_reached);
             }
         }

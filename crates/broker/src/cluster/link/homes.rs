@@ -136,6 +136,7 @@ impl Homes {
             return;
         }
         let (start, mut restored) = (Instant::now(), Restored::default());
+        let below = self.shard().lock().engine.next_seq();
         while let Some(shortest) = self.shortest_silence(start.elapsed(), silence) {
             // The homes that are on their way are restored together, so that they can be compared.
             if shortest >= self.timers.ping_interval() && !self.waiting.lock().arrivals.is_empty() {
@@ -153,7 +154,6 @@ impl Homes {
         restored.records.extend(absent.keys().map(|id| home_record(*id, HomeChange::Ended)));
         restored.add(arrivals).await;
         if !absent.is_empty() || restored.is_partial {
-            let below = self.shard().lock().engine.next_seq();
             restored.records.push(Record::CutShort { below });
         }
         let has_any = restored.has_any;
@@ -184,8 +184,8 @@ impl Homes {
         nodes.into_iter().filter_map(silence).map(|it| it.max(waited)).filter(may_come).min()
     }
 
-    /// Commits the records of restored homes, and then the changes of the engine. No new message
-    /// may enter an abandoned queue, or follow a binding that has been revoked.
+    /// Commits the records of restored homes, and then the changes of the engine, so that no new
+    /// message follows a binding that has been revoked.
     async fn commit_restored(&self, restored: &mut Restored, change: impl FnOnce(&mut Engine)) {
         let records = std::mem::take(&mut restored.records);
         if !records.is_empty() {

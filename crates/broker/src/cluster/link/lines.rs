@@ -124,10 +124,8 @@ impl Carried {
         }
         writer.stop_keeping();
         writer.close();
-        self.shared
-            .entries
-            .lock()
-            .retain(|node, it| (*node, it.stream) != (self.node, self.stream));
+        self.incoming.close();
+        self.shared.entries.lock().retain(|_, it| !it.reconnects.is_closed());
     }
 
     /// Returns `None` if the stream ends first.

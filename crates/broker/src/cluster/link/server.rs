@@ -19,7 +19,7 @@ use crate::shard::Shard;
 use crate::shard::phase::Phase;
 use bytes::Bytes;
 use courant_engine::bugs::Bug;
-use courant_engine::{HomeChange, Record, Refusal};
+use courant_engine::{HomeChange, Record, Refusal, WRITTEN_FORMAT};
 use courant_storage::{Purpose, Ticket, Urgency};
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,8 +87,14 @@ impl Server {
     /// them at the next leader. Returns true if it still has some.
     async fn keep_claims(&mut self) -> bool {
         let Some(_place) = self.requests.window.place_for_claims() else { return false };
-        self.end.session.exempt_from_limits();
         let ShardSession { shard, id, outbox, .. } = self.end.session.local();
+        // A leader of release 0.4.0 would restore the claims under leases that no worker knows.
+        if !shard.lock().engine.holds_deliveries(*id)
+            || shard.pushes.format_check.get().is_some_and(|check| check(WRITTEN_FORMAT).is_err())
+        {
+            return false;
+        }
+        self.end.session.exempt_from_limits();
         let mut pause = CLAIM_CHECK_MIN;
         while shard.lock().engine.holds_deliveries(*id) {
             tokio::select! {

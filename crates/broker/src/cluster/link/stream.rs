@@ -109,11 +109,13 @@ impl Links {
     /// and `owned` has its exclusive queues. `may_load` is as for `ShardSession::restore`.
     pub(super) async fn restore(
         &mut self,
-        state: LinkState,
+        mut state: LinkState,
         stored: Option<Handled>,
         owned: Vec<QueueId>,
         may_load: &mut bool,
     ) -> Option<Attached> {
+        // A request that has left only its claims does not count toward the session limits.
+        state.hello.is_request &= !state.is_closing;
         let mut link = self.attach(state.id, &state.hello)?;
         link.end.restore_mqtt_client(&state).await;
         let local = link.end.session.local_mut();

@@ -16,7 +16,7 @@ pub(super) struct Held {
     waiting: VecDeque<(Instant, Tag, Source, Placed)>,
     /// Those that have to return to their queues.
     unwanted: Vec<Handle>,
-    /// The barrier that follows the last return. An earlier delivery must not overtake the returned
+    /// The barrier of the last return. A delivery that precedes it must not overtake the returned
     /// messages, so it returns too.
     barrier: u64,
     /// Notified when the result of [`Link::usage`] may have changed.
@@ -98,7 +98,7 @@ impl Link {
     pub(crate) fn give_back(&self, all: bool, requeue: impl FnOnce(Vec<Handle>)) {
         let handles = {
             let state = &mut *self.0.state.lock();
-            if all && let Some(mut held) = state.held.take() {
+            if let Some(mut held) = state.held.take_if(|it| all && !it.waiting.is_empty()) {
                 held.unwanted.extend(held.waiting.drain(..).map(|it| handle_of(&it.3)));
                 held.barrier = self.0.barrier(state, barrier::HANDLED);
                 state.held = Some(held);

@@ -161,11 +161,10 @@ impl Router {
         let whole: Vec<_> = batch.iter().copied().zip(&ways).collect();
         let (mut skipped, mut live) = (ShardSet::NONE, ShardSet::NONE);
         let spans = self.shard_of_transaction(&ways, queue, verdicts, skipped).is_err();
-        if spans && split == Split::IfConfigured {
+        if spans && split == Split::Native {
             (skipped, live) = self.shards_without_queues(&whole).await;
         }
-        let may_split =
-            split != Split::IfConfigured || self.local.shard.splits_commits.load(Relaxed);
+        let may_split = split != Split::Native || self.local.shard.splits_commits.load(Relaxed);
         let shard = match self.shard_of_transaction(&ways, queue, verdicts, skipped) {
             Err(_) if may_split => {
                 return self.commit_parts((batch, &ways), (queue, verdicts), split).await;
@@ -325,7 +324,7 @@ impl Router {
         verdicts: &[(Selector, Verdict)],
     ) -> Result<(), TransactionError> {
         if self.has_links() {
-            return Box::pin(self.commit_linked(batch, None, verdicts, Split::IfConfigured)).await;
+            return Box::pin(self.commit_linked(batch, None, verdicts, Split::Native)).await;
         }
         self.local.commit_here(batch, None, verdicts, false).await
     }
@@ -355,13 +354,8 @@ impl Router {
     ) -> Result<(), TransactionError> {
         let verdicts: Vec<_> = verdicts.iter().map(|it| (Selector::One(it.0), it.1)).collect();
         if self.has_links() {
-            return Box::pin(self.commit_linked(
-                batch,
-                Some(queue),
-                &verdicts,
-                Split::IfConfigured,
-            ))
-            .await;
+            return Box::pin(self.commit_linked(batch, Some(queue), &verdicts, Split::Native))
+                .await;
         }
         self.local.commit_here(batch, Some(queue), &verdicts, false).await
     }

@@ -238,7 +238,10 @@ impl Router {
         self.local.prepare_end(ending);
         let Some(links) = self.role.links_mut() else { return };
         links.subscriptions.clear();
-        links.open.values().for_each(|link| link.end(ending));
+        for link in links.open.values() {
+            link.give_back(true, |handles| settle::snooze(link, handles));
+            link.end(ending);
+        }
         drop(self.take_anchors());
     }
 

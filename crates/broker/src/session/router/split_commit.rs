@@ -26,17 +26,18 @@ impl Session {
         batch: &[Outgoing<'_>],
         verdicts: &[(Selector, Verdict)],
     ) -> Result<(), TransactionError> {
-        self.router.start_commit(batch, verdicts, Split::SkippingMissing).await
+        self.router.start_commit(batch, verdicts, Split::Amqp).await
     }
 }
 
-/// What becomes of a transaction that spans shards.
+/// The rules for a transaction that spans shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Split {
-    /// It is committed in parts if the broker is configured so, and is rejected otherwise.
-    IfConfigured,
+    /// Only queues count. It is committed in parts if the broker is configured so, and is rejected
+    /// otherwise.
+    Native,
     /// It is committed in parts, without the messages that have no destination.
-    SkippingMissing,
+    Amqp,
 }
 
 impl Router {
@@ -53,24 +54,25 @@ impl Router {
                 messages.entry(shard).or_default().push((index, (*message, way)));
             }
         }
-        let mut acks = BTreeMap::<u16, Vec<_>>::new();
-        for verdict in verdicts {
+        let mut acks = BTreeMap::<u16, (Vec<_>, Vec<_>)>::new();
+        for (place, verdict) in (batch.len()..).zip(verdicts) {
             let shard = queue.map(|name| self.owner(name)).or_else(|| self.delivered_by(verdict.0));
-            acks.entry(shard.unwrap_or(self.local.here())).or_default().push(*verdict);
+            acks.entry(shard.unwrap_or(self.local.here())).or_default().extend([(place, *verdict)]);
         }
         let mut outcomes = vec![Err(Refusal::NoSuchQueue); batch.len()];
         for is_dry_run in [true, false] {
             for (shard, part) in &mut messages {
                 self.commit_messages(*shard, part, is_dry_run, &mut outcomes).await?;
             }
-            let mut missing = (0..).zip(&outcomes).filter(|_| split == Split::IfConfigured);
+            let mut missing = (0..).zip(&outcomes).filter(|_| split == Split::Native);
             let placed: BTreeSet<_> = messages.values().flatten().map(|it| it.0).collect();
             if let Some((place, &Err(refusal))) = missing.find(|it| !placed.contains(&it.0)) {
                 return Err(TransactionError { place, refusal });
             }
-            for (shard, part) in &acks {
+            for (shard, (places, part)) in &acks {
                 let done = self.commit_on(*shard, &[], (queue, part), is_dry_run).await;
-                done.map_err(|it| TransactionError { place: batch.len(), ..it })?;
+                let place = |it: usize| places.get(it).copied().unwrap_or(batch.len());
+                done.map_err(|it| TransactionError { place: place(it.place), ..it })?;
             }
         }
         for ((message, way), outcome) in batch.iter().zip(ways).zip(&outcomes) {

@@ -45,7 +45,7 @@ fn upgrade(plan: &Plan, cluster: &mut Cluster) -> Result<Figures> {
     load.declare()?;
     let since = Instant::now();
     load.start(1);
-    let claimed = claim_new_job(&cluster[0])?;
+    let mut claimed = vec![claim_new_job(&cluster[0])?];
     for index in 0..NODES {
         wait_confirms(&load, 50)?;
         cluster[index].stop()?;
@@ -55,6 +55,9 @@ fn upgrade(plan: &Plan, cluster: &mut Cluster) -> Result<Figures> {
         for node in &cluster.nodes {
             lead(node)?;
             wait_confirms(&load, 50)?;
+            // This one has to last through the next change of the leader's version.
+            ack(&cluster[index], &claimed.split_off(1))?;
+            claimed.push(claim_new_job(&cluster[index])?);
         }
     }
     // A connection that is opened after the upgrade survives a leader change.
@@ -62,9 +65,7 @@ fn upgrade(plan: &Plan, cluster: &mut Cluster) -> Result<Figures> {
     lead(&cluster[1])?;
     client.line("STATS").context("the upgraded cluster did not keep a connection")?;
     ensure!(claim(&cluster[2])?.is_null(), "the upgrade released a claim");
-    let ack = json!({"ack": [claimed]}).to_string();
-    let acked = cluster[2].call("POST /v1/queues/claimed/settle", &ack)?.json();
-    ensure!(acked["settled"] == 1, "the upgrade invalidated a claim: {acked}");
+    ack(&cluster[2], &claimed)?;
     let mut figures = Figures::default();
     figures.count("nodes upgraded", NODES as u64, None);
     figures.time("longest pause of a publisher", loopback::longest_pause(&load, since), None);
@@ -72,7 +73,16 @@ fn upgrade(plan: &Plan, cluster: &mut Cluster) -> Result<Figures> {
     Ok(figures)
 }
 
-/// Returns the ID of a claim that lasts through the whole upgrade.
+fn ack(node: &Node, ids: &[Value]) -> Result<()> {
+    for id in ids {
+        let request = json!({"ack": [id]}).to_string();
+        let acked = node.call("POST /v1/queues/claimed/settle", &request)?.json();
+        ensure!(acked["settled"] == 1, "the upgrade invalidated a claim: {acked}");
+    }
+    Ok(())
+}
+
+/// Returns the ID of a new claim.
 fn claim_new_job(node: &Node) -> Result<Value> {
     node.call("PUT /v1/queues/claimed", "{}")?;
     node.call("POST /v1/queues/claimed/messages", "job")?;

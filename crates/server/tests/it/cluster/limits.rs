@@ -11,7 +11,7 @@ use courant_e2e::client::{Client, field};
 use courant_e2e::cluster::Cluster;
 use courant_wire::amqp::method::id;
 use courant_wire::amqp::{Basic, MethodId};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 fn count(client: &mut Client, queue: &str, state: &str) -> u64 {
     let counts = client.line(&format!("STATS queue:{queue}")).unwrap();
@@ -90,7 +90,8 @@ fn a_global_prefetch_applies_to_all_shards_together() {
 
 #[test]
 fn a_commit_across_shards_names_the_option_that_allows_it() {
-    let mut cluster = Cluster::sharded_with(3, 3, |it| "[cluster]".clone_into(&mut it.configuration));
+    let mut cluster =
+        Cluster::sharded_with(3, 3, |it| "[cluster]".clone_into(&mut it.configuration));
     let (queues, mut client) = (queues(&cluster), cluster.client(0));
     let begin = |client: &mut Client| {
         client.line("BEGIN").unwrap();
@@ -105,6 +106,21 @@ fn a_commit_across_shards_names_the_option_that_allows_it() {
     begin(&mut client);
     client.line("COMMIT").unwrap();
     assert_eq!(queues.each_ref().map(|it| count(&mut client, it, "ready")), [1; 3]);
+
+    let call = |action: &str, body: &Value| {
+        let request = format!("POST /v1/queues/{}/{action}", queues[0]);
+        cluster[0].call(&request, &body.to_string()).unwrap()
+    };
+    let claimed = call("claim", &Value::Null).is(200)["messages"][0]["id"].take();
+    let commit = |acks: &[&Value], to: &str| {
+        let messages =
+            [&queues[1], to].map(|it| json!({"to": format!("queue:{it}"), "payload": "x"}));
+        call("commit", &json!({"ack": acks, "messages": messages}))
+    };
+    commit(&[&claimed], "missing").is(404);
+    commit(&[&claimed], &queues[2]).is(200);
+    commit(&[&claimed], &queues[2]).is(409);
+    assert_eq!(queues.each_ref().map(|it| count(&mut client, it, "ready")), [0, 2, 2]);
 }
 
 #[test]
@@ -194,4 +210,18 @@ fn without_a_majority_publishers_are_blocked_and_learn_why() {
     });
     let grown = cluster[node].peak_resident_bytes().unwrap() - before;
     assert!(grown < 64 << 20, "the node grew by {grown} bytes");
+}
+
+#[test]
+fn adding_shards_outlasts_a_node_that_responds_late() {
+    let mut cluster = Cluster::busy(|_| {});
+    let (leader, slow) = (cluster.leader(), cluster.follower());
+    cluster[slow].pause().unwrap();
+    std::thread::scope(|scope| {
+        let adding =
+            scope.spawn(|| cluster[leader].call("POST /v1/cluster/shards", r#"{"count":2}"#));
+        std::thread::sleep(Duration::from_secs(6));
+        cluster[slow].signal(rustix::process::Signal::CONT).unwrap();
+        adding.join().unwrap().unwrap().is(200);
+    });
 }

@@ -66,10 +66,10 @@ pub(super) fn write(
     if let Ok(first) = stored.directory(0)
         && chosen.len() > 1
         && courant_cluster::is_member(first)
-        && problems.iter().all(Option::is_none)
     {
         let attempt = |_| courant_cluster::while_paused(first, SYNC_WITHIN, start);
-        started = (0..PAUSES_MAX).find_map(attempt);
+        let attempts = if problems.iter().all(Option::is_none) { PAUSES_MAX } else { 0 };
+        started = (0..attempts).find_map(attempt);
         if started.is_none() {
             warn(NOT_PAUSED);
         }

@@ -236,3 +236,17 @@ fn a_stopping_leader_with_a_busy_websocket_worker_hides_no_other_queue() {
     assert!(cluster[leader].wait_exit().unwrap().success());
     assert_eq!(counts(&mut admin, "jobs"), ["0", "0"]);
 }
+
+#[test]
+fn claims_take_no_place_in_the_session_limit_at_a_new_leader() {
+    let mut cluster = Cluster::launched(3, |it| it.set("COURANT_LIMITS_SESSIONS_PER_USER_MAX", &5));
+    let node = cluster.follower();
+    cluster[node].call("PUT /v1/queues/jobs", "{}").unwrap().is(204);
+    for _ in 0..10 {
+        cluster[node].call("POST /v1/queues/jobs/messages", "job").unwrap().is(200);
+        cluster[node].call("POST /v1/queues/jobs/claim?lease=1h", "").unwrap().is(200);
+    }
+    let mut client = cluster.client(node);
+    cluster.kill_leader();
+    assert_eq!(counts(&mut client, "jobs"), ["0", "10"]);
+}
