@@ -149,13 +149,12 @@ impl Watch {
             let State { engine, transient, .. } = &mut *self.shard.lock();
             if engine.has_home_format() {
                 let counted = |id| Some((id, engine.counts(id)?));
-                transient.note_logged(&Vec::from_iter(
-                    engine.logged_transient_queues().filter_map(counted),
-                ));
+                let all = Vec::from_iter(engine.logged_transient_queues().filter_map(counted));
+                transient.note_logged(&all, self.shard.shard_count());
             }
             let mut ids = std::mem::take(&mut transient.full);
             ids.retain(|id| {
-                engine.counts(*id).is_some_and(|it| transient.is_over_share(&it, false))
+                engine.counts(*id).is_some_and(|it| transient.is_over_share(*id, &it, false))
             });
             transient.full = ids;
             let names = transient.full.iter().filter_map(|id| engine.queue_name(*id));

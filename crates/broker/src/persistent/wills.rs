@@ -149,21 +149,26 @@ impl Wills {
     /// Returns the wills that the last run left behind, on the first call only. Records that are
     /// not wills are reported and removed.
     pub async fn recover(&self) -> Result<Vec<(WillId, StoredWill)>, Refusal> {
-        let Some(kept) = self.kept.lock().await.take() else { return Ok(Vec::new()) };
+        self.recover_with_kept().await.map(|[left, _]| left)
+    }
+
+    /// Like [`Self::recover`], and also returns the wills of the connections that have resumed.
+    #[doc(hidden)]
+    pub async fn recover_with_kept(&self) -> Result<[Vec<(WillId, StoredWill)>; 2], Refusal> {
+        let Some(kept) = self.kept.lock().await.take() else { return Ok(Default::default()) };
         let mut writer = self.writer.lock().await;
-        let (session, mut all) = (writer.session(), Vec::new());
+        let (session, mut all, mut resumed) = (writer.session(), Vec::new(), Vec::new());
         for record in session.read_records(WILLS).await? {
             if kept.contains(&record.id.seq) {
-                continue;
-            }
-            if let Some(will) = read(&record) {
+                resumed.extend(read(&record));
+            } else if let Some(will) = read(&record) {
                 all.push(will);
             } else {
                 session.reporter().dropped("invalid-will", WILLS, 1);
                 session.remove_record(WILLS, record.id).await?;
             }
         }
-        Ok(all)
+        Ok([all, resumed])
     }
 }
 

@@ -234,4 +234,11 @@ impl Session {
     pub fn set_credit(&mut self, messages: Option<u32>, bytes: Option<u64>) {
         self.router.set_credit(messages, bytes);
     }
+
+    /// Like [`Self::set_credit`], with one limit for all shards. A slot is free only once the
+    /// client has acked, nacked or rejected its message, even if the delivery has timed out.
+    #[doc(hidden)]
+    pub fn set_shared_prefetch(&mut self, messages: Option<u32>) {
+        self.router.set_shared_prefetch(messages);
+    }
 }

@@ -315,7 +315,7 @@ impl State {
     fn over_share(&self, id: QueueId) -> Option<bool> {
         let is_mqtt_client = is_internal(self.engine.policies_of(id)?.0.as_str());
         self.transient
-            .is_over_share(&self.engine.counts(id)?, is_mqtt_client)
+            .is_over_share(id, &self.engine.counts(id)?, is_mqtt_client)
             .then_some(is_mqtt_client)
     }
 
@@ -324,7 +324,7 @@ impl State {
     #[cold]
     pub(crate) fn check_shares(&mut self, route: &Route) -> Result<(), Refusal> {
         let may_be_full =
-            |id: &QueueId| !id.is_durable() || self.transient.full_logged.contains(id);
+            |id: &QueueId| !id.is_durable() || self.transient.full_logged.contains_key(id);
         let full =
             route.queues().filter(may_be_full).find(|id| self.over_share(*id) == Some(false));
         self.transient.full.extend(full);

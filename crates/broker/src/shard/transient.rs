@@ -4,8 +4,8 @@
 use crate::memory::account::Account;
 use courant_engine::{QueueCounts, QueueId};
 use courant_storage::{Batch, LaneId, OpenBatch};
-use std::collections::BTreeSet;
 use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The number of empty slots above which the list may be compacted.
@@ -61,11 +61,11 @@ pub(crate) struct Transient {
     pub(crate) bytes_max: usize,
     /// The queues whose publishers have been rejected or blocked, until they have capacity again.
     pub(crate) full: BTreeSet<QueueId>,
-    /// The size of the transient queues in a cluster's log at the last check. They are on disk, but
-    /// have the same limit as on a standalone broker.
-    logged_bytes: usize,
-    /// Those of them that had reached their share.
-    pub(crate) full_logged: BTreeSet<QueueId>,
+    /// The transient queues in a cluster's log are on disk, but have a limit of their own, which is
+    /// that of a standalone broker. This is whether they had reached it at the last check.
+    is_log_used_up: bool,
+    /// Those that had reached their share, each with the limit and the size of all others.
+    pub(crate) full_logged: BTreeMap<QueueId, (usize, usize)>,
 }
 
 impl Transient {
@@ -140,21 +140,24 @@ impl Transient {
 
     /// Returns true if no memory is left.
     pub(crate) fn is_used_up(&self) -> bool {
-        self.bytes + self.logged_bytes >= self.bytes_max
+        self.bytes >= self.bytes_max || self.is_log_used_up
     }
 
     /// Returns true if some queue might have reached its share.
     #[inline]
     pub(crate) fn is_scarce(&self) -> bool {
-        self.bytes + self.logged_bytes > self.bytes_max / 4
+        self.bytes > self.bytes_max / 4
     }
 
-    /// Notes the current size of each transient queue in the log.
-    pub(crate) fn note_logged(&mut self, all: &[(QueueId, QueueCounts)]) {
-        let bytes = all.iter().map(|(_, counts)| self.charge(counts)).sum::<u64>();
-        self.logged_bytes = usize::try_from(bytes).unwrap_or(usize::MAX / 2);
-        let full = all.iter().filter(|(_, counts)| self.is_over_share(counts, false));
-        self.full_logged = full.map(|(id, _)| *id).collect();
+    /// Notes the current size of each transient queue in the log of one of these many shards.
+    pub(crate) fn note_logged(&mut self, all: &[(QueueId, QueueCounts)], shards: u16) {
+        // The node has divided its memory among the shards.
+        let max = self.bytes_max.saturating_mul(shards.into());
+        let used: usize = all.iter().map(|(_, counts)| self.charge(counts)).sum();
+        let sizes = all.iter().map(|(id, counts)| (*id, self.charge(counts)));
+        let full = sizes.filter(|(_, own)| exceeds_share(*own, (used, max), false));
+        self.full_logged = full.map(|(id, own)| (id, (max, used - own))).collect();
+        self.is_log_used_up = used >= max;
     }
 
     /// Returns true if a queue has reached its share of the memory.
@@ -162,20 +165,35 @@ impl Transient {
     /// The share depends on the memory that is still free, so large queues always leave room for
     /// small ones. Alone, a queue gets two thirds of the memory, and an MQTT client's queue one
     /// third.
-    pub(crate) fn is_over_share(&self, counts: &QueueCounts, is_mqtt_client: bool) -> bool {
-        let free = self.bytes_max.saturating_sub(self.bytes + self.logged_bytes);
-        let share = if is_mqtt_client { free / 2 } else { free.saturating_mul(2) };
-        let share = share.max(QUEUE_BYTES_MIN.min(self.bytes_max / 64));
-        self.is_scarce() && self.charge(counts) > share as u64
+    pub(crate) fn is_over_share(
+        &self,
+        id: QueueId,
+        counts: &QueueCounts,
+        is_mqtt_client: bool,
+    ) -> bool {
+        let own = self.charge(counts);
+        let usage = match self.full_logged.get(&id) {
+            Some((max, others)) => (others + own, *max),
+            None if id.is_durable() => return false,
+            None => (self.bytes, self.bytes_max),
+        };
+        exceeds_share(own, usage, is_mqtt_client)
     }
 
     /// Estimates the memory that the messages of a queue take.
-    fn charge(&self, counts: &QueueCounts) -> u64 {
+    fn charge(&self, counts: &QueueCounts) -> usize {
         let messages = counts.ready + counts.delayed + counts.leased;
         let batch_overhead = self.overhead_bytes as u64 / self.copies.max(1);
         let overhead = MESSAGE_OVERHEAD_BYTES + batch_overhead.min(BATCH_OVERHEAD_BYTES_MAX);
-        counts.bytes + messages * overhead
+        usize::try_from(counts.bytes + messages * overhead).unwrap_or(usize::MAX / 2)
     }
+}
+
+/// Returns true if a queue with `own` of the `used` bytes has more than its share of `max`.
+fn exceeds_share(own: usize, (used, max): (usize, usize), is_mqtt_client: bool) -> bool {
+    let free = max.saturating_sub(used);
+    let share = if is_mqtt_client { free / 2 } else { free.saturating_mul(2) };
+    used > max / 4 && own > share.max(QUEUE_BYTES_MIN.min(max / 64))
 }
 
 #[cfg(test)]

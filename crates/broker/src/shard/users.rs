@@ -12,6 +12,7 @@ use crate::delivery::outbox::Outbox;
 use courant_engine::access::Origin;
 use courant_engine::{Cause, Principal, Refusal, SessionId};
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -92,6 +93,9 @@ impl Shard {
             return;
         }
         let Some(outbox) = self.lock().outbox_of(session) else { return };
+        if outbox.linked.get().is_some_and(|it| it.has_left.load(Ordering::Relaxed)) {
+            return;
+        }
         let now = self.authenticator().directory().current(basis);
         let is_fixed = self.has_fixed_grants(basis);
         let Some((_, _, namespace)) = self.lock().engine.principal_of(session) else { return };

@@ -525,7 +525,11 @@ impl Engine {
                 self.queues.lists.timers.pop_first();
                 continue;
             };
-            let is_disused = queue.is_disused(now_ms);
+            let mut is_disused = queue.is_disused(now_ms);
+            if is_disused && now_ms < self.volatile.keeps_unused_until_ms {
+                queue.keep(now_ms);
+                is_disused = false;
+            }
             if is_disused {
                 queue.needs(Need::Timer);
                 *left -= 1;
@@ -538,6 +542,11 @@ impl Engine {
             }
         }
         false
+    }
+
+    /// Restarts the `expires` period of every queue whose period ends before this time.
+    pub fn keep_unused_queues_until(&mut self, until_ms: u64) {
+        self.volatile.keeps_unused_until_ms = until_ms;
     }
 
     /// When [`Self::expire`] has something to do next.

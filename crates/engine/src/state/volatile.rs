@@ -76,6 +76,8 @@ pub(crate) struct VolatileState {
     pub(crate) ended: Vec<WorkerId>,
     /// The broker ends: durable queues that go with their last subscription stay.
     pub(crate) is_closing: bool,
+    /// No queue expires before this time.
+    pub(crate) keeps_unused_until_ms: u64,
     /// The drain of the whole broker, which applies to claims and to new sessions.
     pub(crate) drain: crate::state::session::Drain,
     /// How many names for queues this opening has given.

@@ -1,10 +1,10 @@
 //! The HTTP listener of a cluster node.
 //!
-//! It serves `node_routes.rs` itself, and most other requests on the node's [`Home`]. The rest go to
-//! a leader (`node_place.rs`), as all do if the node has no home. For those, each client has its own
-//! HTTP/1 connections to the leaders, which therefore know the client's address. They are in-process
-//! for the shards that this node leads. gRPC needs trailers and two-way streams, so its forwarded
-//! calls share one HTTP/2 connection to any shard instead.
+//! It serves `node_routes.rs` itself, and most other requests on the node's [`Home`]. The rest go
+//! to a leader (`node_place.rs`), as all do if the node has no home. For those, each client has its
+//! own HTTP/1 connections to the leaders, which therefore know the client's address. They are in-
+//! process for the shards that this node leads. gRPC needs trailers and two-way streams, so its
+//! forwarded calls share one HTTP/2 connection to any shard instead.
 
 use super::compat::rabbitmq;
 use super::guard::{self, Allowed};

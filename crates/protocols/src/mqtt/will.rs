@@ -28,6 +28,9 @@ const TRIES_MAX: u32 = 3600;
 /// The shortest delay of a will whose connection a cluster has ended. Any reconnect cancels it.
 const OUTAGE_DELAY_S: u32 = 15;
 
+/// The flag in the first byte of a PUBLISH packet.
+const RETAIN_FLAG: u8 = 1;
+
 /// The will of a connection.
 #[derive(Debug)]
 pub(super) struct Will {
@@ -49,6 +52,32 @@ struct Versions {
 fn stored_message(will: &StoredWill) -> Option<(Publish<'_>, usize)> {
     let Read::Packet(packet) = packet::read(&will.packet, PACKET_BYTES_MAX) else { return None };
     Some((Publish { id: 0, ..Publish::read(&packet, Version::V5).ok()? }, packet.size))
+}
+
+/// Returns the end of the delay of a will whose connection has ended.
+fn due_of(id: WillId, stored: &StoredWill, is_outage: bool, now_ms: u64) -> WillDue {
+    let outage_s = if is_outage { OUTAGE_DELAY_S } else { 0 };
+    let after = |s: u32| WillDue { at_ms: now_ms + u64::from(s) * 1000, is_outage };
+    match id.due() {
+        None => after(stored.delay_s.max(outage_s)),
+        // An outage has outlasted the delay, so the device has had no chance to reconnect.
+        Some(due) if due.is_outage && due.at_ms <= now_ms => after(outage_s),
+        Some(due) => due,
+    }
+}
+
+/// Replaces the record of a delayed will in a cluster, so that a leader change keeps its time.
+async fn store_due(
+    door: &MqttDoor,
+    (id, will): (WillId, &StoredWill),
+    due: WillDue,
+) -> Result<WillId, Refusal> {
+    if id.due() == Some(due) || !door.state.is_replicated() {
+        return Ok(id);
+    }
+    let wills = door.state.wills().await?;
+    let new = wills.add_due(will, Some(due)).await?;
+    wills.remove(id).await.map(|()| new)
 }
 
 impl Will {
@@ -207,19 +236,16 @@ impl Will {
         }
     }
 
-    /// Replaces the record of a delayed will in a cluster, so that a leader change keeps its time.
-    async fn store_due(
-        &self,
-        door: &MqttDoor,
-        id: WillId,
-        due: WillDue,
-    ) -> Result<WillId, Refusal> {
-        if id.due() == Some(due) || !door.state.is_replicated() {
-            return Ok(id);
-        }
-        let wills = door.state.wills().await?;
-        let new = wills.add_due(&self.stored, Some(due)).await?;
-        wills.remove(id).await.map(|()| new)
+    /// Returns true if the will is retained, and its topic has a later message than `first`.
+    async fn has_newer_value(&self, door: &MqttDoor, first: Option<Versions>) -> bool {
+        let publish = stored_message(&self.stored).filter(|it| it.0.is_retained);
+        let (Some((publish, _)), Some(first), Ok(retained)) =
+            (publish, first, door.state.retained().await)
+        else {
+            return false;
+        };
+        let value = retained.get(publish.topic, door.state.clock().now_ms());
+        value.is_some_and(|it| it.version() > first.of_all)
     }
 
     /// Publishes the will in the background. Without a delay, the client ID stays locked until the
@@ -228,29 +254,25 @@ impl Will {
     pub(super) fn leave(door: &Arc<MqttDoor>, left: LeftWill) {
         let LeftWill { mut id, stored, principal, id_guard, is_outage, version } = left;
         let now_ms = door.state.clock().now_ms();
-        let outage_s = if is_outage { OUTAGE_DELAY_S } else { 0 };
-        let after = |s: u32| WillDue { at_ms: now_ms + u64::from(s) * 1000, is_outage };
-        let due = match id.due() {
-            None => after(stored.delay_s.max(outage_s)),
-            // An outage has outlasted the delay, so the device has had no chance to reconnect.
-            Some(due) if due.is_outage && due.at_ms <= now_ms => after(outage_s),
-            Some(due) => due,
-        };
+        let due = due_of(id, &stored, is_outage, now_ms);
         let (door, will) = (Arc::clone(door), Self { id: None, stored });
         let mut reconnect = (due.at_ms > now_ms).then(|| id_guard.leave_will());
         let mut id_guard = reconnect.is_none().then_some(id_guard);
         tasks::spawn(async move {
-            let (mut tries, mut first) = (TRIES_MAX, None);
+            let (mut tries, mut first, mut for_next_leader) =
+                (TRIES_MAX, None, will.stored.clone());
             if due.is_outage {
                 first = Self::versions_before(&door, id.version_when_due().or(version)).await;
                 // The next leader would know only the messages that are retained from now on.
                 if will.is_replaced(&door, &mut first).await {
                     (tries, reconnect) = (0, None);
+                } else if will.has_newer_value(&door, first).await {
+                    for_next_leader.packet[0] &= !RETAIN_FLAG;
                 }
             }
             if let Some(reconnect) = reconnect {
                 let delay = tokio::time::sleep(Duration::from_millis(due.at_ms - now_ms));
-                id = will.store_due(&door, id, due).await.unwrap_or(id);
+                id = store_due(&door, (id, &for_next_leader), due).await.unwrap_or(id);
                 tokio::select! {
                     how = reconnect => if due.is_outage || how == Ok(Reconnect::Resumed) {
                         tries = 0;
@@ -328,11 +350,10 @@ impl Handler {
 /// Publishes the wills of the clients that were connected when the broker stopped, and are not now.
 pub(super) async fn recover(door: &Arc<MqttDoor>) -> Result<(), Refusal> {
     let (wills, client_ids) = (door.state.wills().await?, door.state.client_ids());
-    let all = wills.recover().await?;
+    let [all, kept] = wills.recover_with_kept().await?;
     let retained = door.state.retained().await?;
     let version = Some(retained.version());
-    let connected = all.iter().filter(|(_, it)| client_ids.is_held(&it.client_id));
-    let connected: HashMap<_, _> = connected.map(|(id, it)| (it.packet.clone(), *id)).collect();
+    let connected: HashMap<_, _> = kept.into_iter().map(|(id, it)| (it.packet, id)).collect();
     // A device can have returned with another ID, and have retained its status under an earlier
     // leader that was still waiting for the device's previous node.
     let has_returned = |id: WillId, stored: &StoredWill| {

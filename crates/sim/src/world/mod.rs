@@ -131,7 +131,7 @@ impl World {
             self.tick_group(shard);
             let leader = self.committing_leader(shard);
             self.incidents.note_leader(shard, leader.is_some(), self.leader(shard).is_some());
-            // A leader needs the others for some requests. Only further faults keep it at a cut link.
+            // A leader needs the others for some requests. It soon leaves a cut link.
             let is_cut_from = |other: usize| {
                 leader.is_some_and(|it| {
                     it != other && self.connection(it, other).cuts.load(Relaxed) > 0

@@ -109,7 +109,7 @@ impl LinkOutlet {
         Arc::make_mut(&mut session.local_mut().reporter.party)
             .credential
             .clone_from(&hello.credential);
-        let linked = Linked { home: hello.home, names, is_resumable };
+        let linked = Linked { home: hello.home, names, is_resumable, has_left: false.into() };
         let _ = session.outbox().linked.set(Box::new(linked));
         Carrier::new(hello.carriers.clone()).add(session.outbox());
         Ok(session)

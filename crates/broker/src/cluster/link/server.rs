@@ -22,6 +22,7 @@ use courant_engine::bugs::Bug;
 use courant_engine::{HomeChange, Record, Refusal, WRITTEN_FORMAT};
 use courant_storage::{Purpose, Ticket, Urgency};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -95,6 +96,7 @@ impl Server {
             return false;
         }
         self.end.session.exempt_from_limits();
+        outbox.linked.get().inspect(|it| it.has_left.store(true, Ordering::Relaxed));
         let mut pause = CLAIM_CHECK_MIN;
         while shard.lock().engine.holds_deliveries(*id) {
             tokio::select! {

@@ -10,7 +10,7 @@ use crate::stats::alarm::Alarm;
 use courant_engine::SessionId;
 use courant_storage::Ticket;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Describes the client of a session that serves a link.
 pub(crate) struct Linked {
@@ -18,6 +18,8 @@ pub(crate) struct Linked {
     pub(crate) names: Arc<LinkedNames>,
     /// Whether the link belongs to a node's home.
     pub(crate) is_resumable: bool,
+    /// Set once the session stays only for its claims, which no change of its user ends.
+    pub(crate) has_left: AtomicBool,
 }
 
 impl Outbox {

@@ -91,14 +91,12 @@ impl ShardSession {
 
     /// Returns the stake of the connection's own jobs.
     fn own_stake(&self, engine: &Engine, transaction: &Transaction) -> Stake {
-        match transaction {
-            Transaction::Pending(With::Settles(acks) | With::DryRun(acks)) if !acks.is_empty() => {
-                Stake::Job
-            }
-            Transaction::Pending(With::SettlesIn(_, acks)) if !acks.is_empty() => Stake::Job,
+        match transaction.pending() {
+            Some(With::Settles(acks)) if !acks.is_empty() => Stake::Job,
+            Some(With::SettlesIn(_, acks)) if !acks.is_empty() => Stake::Job,
             // A transaction cannot wait, and its client sees any error.
-            Transaction::Pending(_) => self.own_stake(engine, &Transaction::None).min(Stake::Job),
-            _ => self.stake_if(|| self.holds_job_here(engine)).max(self.linked_stake),
+            Some(_) => self.own_stake(engine, &Transaction::None).min(Stake::Job),
+            None => self.stake_if(|| self.holds_job_here(engine)).max(self.linked_stake),
         }
     }
 
@@ -194,8 +192,8 @@ impl ShardSession {
         let position = |id| partial.full.binary_search_by_key(&id, |(id, _)| *id).ok();
         let is_full = |id| position(id).is_some_and(|at| partial.full[at].1 == Refusal::QueueFull);
         let has_acks = matches!(
-            transaction,
-            Transaction::Pending(With::Settles(acks) | With::DryRun(acks)) if !acks.is_empty()
+            transaction.pending(),
+            Some(With::Settles(acks)) if !acks.is_empty()
         );
         let (mut overdrawn, now_ms) = (Vec::new(), self.shard.clock.now_ms());
         for id in needed.queues().filter(|id| is_full(*id)) {

@@ -28,10 +28,10 @@ const PATIENCE: Duration = Duration::from_secs(30);
 pub(crate) enum With {
     /// Verdicts on the session's unacked deliveries.
     Settles(Vec<(Selector, Verdict)>),
-    /// The same, but they and the messages are only checked.
-    DryRun(Vec<(Selector, Verdict)>),
     /// Verdicts on a queue's unacked deliveries, whichever session holds them.
     SettlesIn(QueueId, Vec<(Handle, Verdict)>),
+    /// One of those, but it and the messages are only checked.
+    DryRun(Box<Self>),
     /// The run of a schedule.
     Run(Run),
     /// A receipt: the route to its internal queue, and its stored form. The original of a message
@@ -57,6 +57,16 @@ impl Transaction {
     #[inline]
     pub(crate) fn is_pending(&self) -> bool {
         matches!(self, Self::Pending(_))
+    }
+
+    /// Returns the pending operations, even if they are only checked.
+    #[inline]
+    pub(crate) fn pending(&self) -> Option<&With> {
+        match self {
+            Self::Pending(With::DryRun(with)) => Some(with),
+            Self::Pending(with) => Some(with),
+            Self::None | Self::Rejected(_) => None,
+        }
     }
 
     /// Returns the bytes that pending operations need in the WAL besides those of the messages.
@@ -107,9 +117,7 @@ impl ShardSession {
         verdicts: &[(Selector, Verdict)],
         is_dry_run: bool,
     ) -> Result<(), TransactionError> {
-        let with = if is_dry_run {
-            With::DryRun(verdicts.to_vec())
-        } else if let Some(queue) = queue {
+        let with = if let Some(queue) = queue {
             let id = self.shard.lock().engine.queue_of(self.id, Operation::Consume, queue);
             let id = id.map_err(|refusal| TransactionError { place: batch.len(), refusal })?;
             let handles = verdicts.iter().filter_map(|(selector, verdict)| match selector {
@@ -131,6 +139,7 @@ impl ShardSession {
         } else {
             With::Settles(verdicts.to_vec())
         };
+        let with = if is_dry_run { With::DryRun(Box::new(with)) } else { with };
         self.append_commit(batch, verdicts, with).await?;
         let committed = self.outbox().clone().committed(self.last_ticket).await;
         committed.map_err(|refusal| TransactionError { place: 0, refusal })
@@ -223,22 +232,21 @@ impl ShardSession {
         let checked = checked.and_then(|()| {
             let engine = &state.engine;
             let undone = |nth, refusal| TransactionError { place: batch.len() + nth, refusal };
-            match &buffers.transaction {
-                Transaction::Pending(With::Settles(verdicts) | With::DryRun(verdicts)) => {
+            let Some(with) = buffers.transaction.pending() else { return Ok(()) };
+            match with {
+                With::Settles(verdicts) => {
                     verdicts.iter().enumerate().try_for_each(|(nth, (selector, _))| {
                         engine.may_settle(self.id, *selector).map_err(|why| undone(nth, why))
                     })
                 }
-                Transaction::Pending(With::SettlesIn(queue, verdicts)) => {
+                With::SettlesIn(queue, verdicts) => {
                     verdicts.iter().enumerate().try_for_each(|(nth, (handle, _))| {
                         let may = engine.may_settle_open((self.id, *queue), *handle);
                         may.map_err(|why| undone(nth, why))
                     })
                 }
                 // The caller recognizes a duplicate by its key, not by this error.
-                Transaction::Pending(With::Key(key))
-                    if engine.first_with(key.hash, now_ms).is_some() =>
-                {
+                With::Key(key) if engine.first_with(key.hash, now_ms).is_some() => {
                     Err(undone(0, Refusal::TooManyRequests))
                 }
                 _ => Ok(()),

@@ -67,6 +67,9 @@ pub(crate) struct CheckCommit<'a> {
     #[serde(borrow)]
     verdicts: Vec<Sent<'a>>,
     ignores_orphans: bool,
+    /// A leader of release 0.4.0 ignores this, and so rejects the verdicts.
+    #[serde(borrow, default)]
+    queue: Option<&'a str>,
 }
 
 impl Call for CheckCommit<'_> {
@@ -83,7 +86,7 @@ impl Call for CheckCommit<'_> {
 
     async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session
-            .commit_received(self.messages, (None, self.verdicts, self.ignores_orphans), true)
+            .commit_received(self.messages, (self.queue, self.verdicts, self.ignores_orphans), true)
             .await
     }
 }
@@ -235,7 +238,7 @@ impl Router {
         let reply = if is_dry_run {
             self.call_on(
                 shard,
-                CheckCommit { messages: Bytes::new(&messages), verdicts, ignores_orphans },
+                CheckCommit { messages: Bytes::new(&messages), verdicts, ignores_orphans, queue },
             )
         } else {
             self.call_on(

@@ -11,7 +11,6 @@ use super::settle::snooze;
 use crate::delivery::link::Link;
 use crate::delivery::link::held::Usage;
 use crate::platform::tasks;
-use crate::session::Session;
 use crate::session::call::Call as _;
 use courant_engine::collections::OrderBy as _;
 use std::collections::{BTreeMap, VecDeque};
@@ -125,6 +124,14 @@ impl Links {
 }
 
 impl Router {
+    pub(crate) fn set_shared_prefetch(&mut self, messages: Option<u32>) {
+        self.set_credit(messages, None);
+        if let Some(links) = self.role.links_mut() {
+            links.shares_prefetch = true;
+        }
+        self.share_prefetch();
+    }
+
     /// Starts the task once a session on a home needs it, and tells it about new links.
     pub(super) fn share_prefetch(&mut self) {
         let is_spread = self.is_at_home() && self.delivering_shards().len() > 1;
@@ -137,16 +144,5 @@ impl Router {
             links.shared_prefetch = Some(SharedPrefetch { settings, news });
         }
         links.update_shared_prefetch();
-    }
-}
-
-impl Session {
-    /// Like [`Self::set_credit`], with one limit for all shards. A slot is free only once the
-    /// client has acked, nacked or rejected its message, even if the delivery has timed out.
-    #[doc(hidden)]
-    pub fn set_shared_prefetch(&mut self, messages: Option<u32>) {
-        self.router.set_credit(messages, None);
-        self.router.role.links_mut().into_iter().for_each(|it| it.shares_prefetch = true);
-        self.router.share_prefetch();
     }
 }

@@ -227,7 +227,9 @@ impl Shard {
         tokio::select! {
             biased;
             Ok(_) = done.wait_for(|it| *it >= wanted) => Ok(()),
-            _ = timeout(self.timers().patience(), phase.wait_for(is_ended)) => Err(Refusal::LeaderChanged),
+            _ = timeout(self.timers().patience(), phase.wait_for(is_ended)) => {
+                Err(Refusal::LeaderChanged)
+            }
         }
     }
 }

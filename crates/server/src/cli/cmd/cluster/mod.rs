@@ -87,7 +87,7 @@ enum Command {
     #[command(after_help = STATUS_HELP)]
     Status(Status),
     Where(owner::Where),
-    /// Make a node the leader (of shard 0, if there are several). Clients may have to reconnect
+    /// Make a node the leader (of shard 0, if there are several)
     Lead(Change),
     /// Remove a node from the cluster permanently
     #[command(after_help = REMOVE_HELP)]

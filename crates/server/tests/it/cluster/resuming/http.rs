@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use courant_e2e::broker::grpc::pb::consume_request::{Ack, Command, Start};
 use courant_e2e::broker::grpc::{Grpc, pb};
+use courant_e2e::broker::site::PASSWORD;
 use courant_e2e::broker::until;
 use courant_e2e::cluster::{Cluster, Node};
 use courant_e2e::http::Http;
@@ -249,4 +250,28 @@ fn claims_take_no_place_in_the_session_limit_at_a_new_leader() {
     let mut client = cluster.client(node);
     cluster.kill_leader();
     assert_eq!(counts(&mut client, "jobs"), ["0", "10"]);
+}
+
+#[test]
+fn a_claim_outlasts_its_user_and_its_node() {
+    let mut cluster = Cluster::with_users(3, "");
+    let (leader, node) = (cluster.leader(), cluster.follower());
+    for (request, body) in [
+        ("PUT /v1/queues/jobs", json!({})),
+        ("POST /v1/queues/jobs/messages", json!("job")),
+        ("PUT /v1/roles/worker", json!({"consume": ["jobs"]})),
+        ("PUT /v1/users/ann", json!({"password": PASSWORD, "roles": ["worker"]})),
+    ] {
+        assert!(cluster[leader].call(request, &body.to_string()).unwrap().status < 300);
+    }
+    let mut ann = cluster[node].addresses.http("ann").unwrap();
+    let claimed = ann.call("POST /v1/queues/jobs/claim?lease=1h", "").unwrap().is(200);
+    // This request follows the end of the previous one on its way to the leader.
+    ann.call("POST /v1/queues/jobs/claim", "").unwrap().is(200);
+    assert!(cluster[leader].call("DELETE /v1/users/ann", "").unwrap().status < 300);
+    cluster[node].kill();
+    cluster.wait_status(leader, "the loss", |it| it["state"] == "degraded");
+    let extend = json!({"extend": [claimed["messages"][0]["id"]]}).to_string();
+    let extended = cluster[leader].call("POST /v1/queues/jobs/settle", &extend).unwrap().is(200);
+    assert_eq!(extended["settled"], 1, "{extended}");
 }
