@@ -149,7 +149,7 @@ impl Watch {
             let State { engine, transient, .. } = &mut *self.shard.lock();
             if engine.has_home_format() {
                 let counted = |id| Some((id, engine.counts(id)?));
-                let all = Vec::from_iter(engine.logged_transient_queues().filter_map(counted));
+                let all: Vec<_> = engine.logged_transient_queues().filter_map(counted).collect();
                 transient.note_logged(&all, self.shard.shard_count());
             }
             let mut ids = std::mem::take(&mut transient.full);

@@ -35,7 +35,7 @@ impl Session {
 }
 
 fn key(session: &ShardSession, queue: &str) -> Key {
-    (session.reporter.party.namespace.to_string(), queue.to_owned())
+    (session.reporter.party.namespace.clone(), queue.to_owned())
 }
 
 #[derive(Serialize, Deserialize)]

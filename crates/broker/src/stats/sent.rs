@@ -36,7 +36,7 @@ impl SentEvents {
         let mut known = self.by_queue.get_mut(&key).into_iter().flatten();
         match known.find(|it| it.id == id) {
             Some(it) if from <= it.sent.len() => {
-                it.sent.extend(sent.iter().skip(it.sent.len() - from))
+                it.sent.extend(sent.iter().skip(it.sent.len() - from));
             }
             None if from == 0 => self.add(key, id, sent.to_vec()),
             _ => {}

@@ -80,6 +80,20 @@ async fn store_due(
     wills.remove(id).await.map(|()| new)
 }
 
+/// Removes the record of a will that is done.
+async fn remove(door: &MqttDoor, id: WillId, client_id: &str) {
+    if let Ok(wills) = door.state.wills().await
+        && let Err(refusal) = wills.remove(id).await
+        && !refusal.is_shutdown()
+    {
+        tracing::warn!(
+            client_id,
+            reason = refusal.explain(""),
+            "a will may be published again at the next start"
+        );
+    }
+}
+
 impl Will {
     /// Checks that a client may publish its will, before its CONNECT has any effect. A bridge's
     /// state is exempt, because a bridge must be able to connect without that permission.
@@ -310,16 +324,7 @@ impl Will {
                     }
                 }
             }
-            if let Ok(wills) = door.state.wills().await
-                && let Err(refusal) = wills.remove(id).await
-                && !refusal.is_shutdown()
-            {
-                tracing::warn!(
-                    client_id,
-                    reason = refusal.explain(""),
-                    "a will may be published again at the next start"
-                );
-            }
+            remove(&door, id, client_id).await;
         });
     }
 }

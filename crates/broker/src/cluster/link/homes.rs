@@ -51,12 +51,15 @@ struct Waiting {
     joining: BTreeSet<u64>,
 }
 
+/// The links of a home, and those of them that have been restored.
+type Admitted = (Links, Vec<Attached>);
+
 /// A home that is ready to resume.
 struct Arrival {
     stored: Home,
     links: Links,
     states: Vec<LinkState>,
-    done: oneshot::Sender<(Links, Vec<Attached>)>,
+    done: oneshot::Sender<Admitted>,
 }
 
 /// Keeps only the last delivery of each message. A snooze does not raise the attempt number.
@@ -82,7 +85,7 @@ struct Restored {
     /// The records that have yet to be committed.
     records: Vec<Record<'static>>,
     /// The homes that have yet to be accepted.
-    homes: Vec<(oneshot::Sender<(Links, Vec<Attached>)>, (Links, Vec<Attached>))>,
+    homes: Vec<(oneshot::Sender<Admitted>, Admitted)>,
 }
 
 impl Restored {
@@ -165,7 +168,8 @@ impl Homes {
             while state.engine.work(now_ms, &mut state.effects) {}
             let mut consumers = std::mem::take(&mut state.restored_consumers);
             consumers.order_by_key(|(order, _)| *order);
-            state.engine.restore_consumer_order(&Vec::from_iter(consumers.iter().map(|it| it.1)));
+            let ids: Vec<_> = consumers.iter().map(|it| it.1).collect();
+            state.engine.restore_consumer_order(&ids);
             state.is_resuming = false;
         });
         self.shard().enter(Phase::Serving);
@@ -242,6 +246,7 @@ impl Homes {
             self.lines.reconnect(&open, connection).await;
             return Some(());
         }
+        #[expect(clippy::disallowed_methods, reason = "each link limits its requests in flight")]
         let (line, (sender, frames)) =
             (Line::of_leader(open.stream > 0), mpsc::unbounded_channel());
         let writer = Arc::clone(&line.writer);
@@ -290,7 +295,7 @@ impl Homes {
         (home, node): (u64, u64),
         links: Links,
         states: Vec<LinkState>,
-    ) -> Result<(Links, Vec<Attached>), Option<u8>> {
+    ) -> Result<Admitted, Option<u8>> {
         let (done, restored) = oneshot::channel();
         {
             let Waiting { absent, arrivals, .. } = &mut *self.waiting.lock();

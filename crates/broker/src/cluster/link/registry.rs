@@ -164,6 +164,7 @@ registry! {
     crate::session::event_stream::FindEvents<'_>,
     crate::session::event_stream::NoteEvents<'_>,
     crate::session::router::commit::CheckCommit<'_>,
+    crate::session::router::commit::CheckCommitIn<'_>,
     crate::session::router::commit::Commit<'_>,
     crate::session::router::commit::FindRecipients<'_>,
     crate::session::router::consume_calls::BeginDeliveries,

@@ -8,6 +8,7 @@ use super::registry;
 use super::requests::Requests;
 use crate::delivery::link::frame::{Fields, barrier, event, put, put_field, request};
 use crate::delivery::link::{Ending, Stake, encode};
+use crate::log::EXTENDED_FORMAT;
 use crate::message::confirm::ConfirmLevel;
 use crate::persistent::link_end::LinkEnd;
 use crate::session::local::ShardSession;
@@ -19,7 +20,7 @@ use crate::shard::Shard;
 use crate::shard::phase::Phase;
 use bytes::Bytes;
 use courant_engine::bugs::Bug;
-use courant_engine::{HomeChange, Record, Refusal, WRITTEN_FORMAT};
+use courant_engine::{HomeChange, Record, Refusal};
 use courant_storage::{Purpose, Ticket, Urgency};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -91,7 +92,7 @@ impl Server {
         let ShardSession { shard, id, outbox, .. } = self.end.session.local();
         // A leader of release 0.4.0 would restore the claims under leases that no worker knows.
         if !shard.lock().engine.holds_deliveries(*id)
-            || shard.pushes.format_check.get().is_some_and(|check| check(WRITTEN_FORMAT).is_err())
+            || shard.pushes.format_check.get().is_some_and(|check| check(EXTENDED_FORMAT).is_err())
         {
             return false;
         }

@@ -150,7 +150,9 @@ mod tests {
     #[test]
     fn reported_bytes_are_not_kept() {
         let (mut leader, mut home) = (Line::of_leader(true), Line::of_home());
-        leader.writer.frame(stream::LINK, |out| out.extend([0; REPORT_BYTES as usize]));
+        leader
+            .writer
+            .frame(stream::LINK, |out| out.extend(vec![0; REPORT_BYTES.try_into().unwrap()]));
         pass(&leader, &mut home, usize::MAX, &mut Vec::new());
         pass(&home, &mut leader, usize::MAX, &mut Vec::new());
         assert!(!leader.writer.rewind(home.received - 1));

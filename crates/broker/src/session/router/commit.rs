@@ -67,9 +67,6 @@ pub(crate) struct CheckCommit<'a> {
     #[serde(borrow)]
     verdicts: Vec<Sent<'a>>,
     ignores_orphans: bool,
-    /// A leader of release 0.4.0 ignores this, and so rejects the verdicts.
-    #[serde(borrow, default)]
-    queue: Option<&'a str>,
 }
 
 impl Call for CheckCommit<'_> {
@@ -86,8 +83,35 @@ impl Call for CheckCommit<'_> {
 
     async fn run(self, session: &mut ShardSession) -> Self::Reply {
         session
-            .commit_received(self.messages, (self.queue, self.verdicts, self.ignores_orphans), true)
+            .commit_received(self.messages, (None, self.verdicts, self.ignores_orphans), true)
             .await
+    }
+}
+
+/// Like [`CheckCommit`], with the deliveries of a queue.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CheckCommitIn<'a> {
+    queue: &'a str,
+    #[serde(borrow)]
+    messages: &'a Bytes,
+    #[serde(borrow)]
+    verdicts: Vec<Sent<'a>>,
+}
+
+impl Call for CheckCommitIn<'_> {
+    const NAME: &'static str = "check_commit_in_at";
+    type Reply = CommitReply;
+
+    fn place(&self) -> Place<'_> {
+        Place::OwnerOf(self.queue)
+    }
+
+    fn repeat(&self) -> Repeat {
+        Repeat::ReadOnly
+    }
+
+    async fn run(self, session: &mut ShardSession) -> Self::Reply {
+        session.commit_received(self.messages, (Some(self.queue), self.verdicts, false), true).await
     }
 }
 
@@ -235,16 +259,13 @@ impl Router {
         let verdicts: Vec<_> = verdicts.iter().map(|it| self.to_send((it.0, it.1, ""))).collect();
         let ended = ended_by(&verdicts);
         let ignores_orphans = self.role.links().is_some_and(|links| links.ignores_orphans);
-        let reply = if is_dry_run {
-            self.call_on(
-                shard,
-                CheckCommit { messages: Bytes::new(&messages), verdicts, ignores_orphans, queue },
-            )
-        } else {
-            self.call_on(
-                shard,
-                Commit { messages: Bytes::new(&messages), queue, verdicts, ignores_orphans },
-            )
+        let messages = Bytes::new(&messages);
+        let reply = match (is_dry_run, queue) {
+            (true, None) => {
+                self.call_on(shard, CheckCommit { messages, verdicts, ignores_orphans })
+            }
+            (true, Some(queue)) => self.call(CheckCommitIn { queue, messages, verdicts }),
+            _ => self.call_on(shard, Commit { messages, queue, verdicts, ignores_orphans }),
         };
         let (outcomes, done) = reply.await.map_err(|refusal| rejected((0, refusal)))?;
         self.link(shard).filter(|_| done.is_ok() && !is_dry_run).inspect(|it| it.forget(&ended));

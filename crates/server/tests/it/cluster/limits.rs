@@ -42,7 +42,7 @@ fn beside(mut step: impl FnMut() + Send, work: impl FnOnce()) {
 fn an_unread_exclusive_queue_stops_at_the_limit_for_transient_queues() {
     let mut cluster = Cluster::launched(3, |it| it.set("COURANT_MEMORY_TRANSIENT_BYTES", "1MiB"));
     let node = cluster.follower();
-    let (mut client, body) = (cluster.client(node), [b'x'; 20_000]);
+    let (mut client, body) = (cluster.client(node), vec![b'x'; 20_000]);
     client.line("DECLARE queue:unread durable:no exclusive:yes overflow:reject").unwrap();
     let error = (0..2000).find_map(|_| client.publish("queue:unread", &body).err());
     assert!(format!("{error:?}").contains("memory-full"), "{error:?}");

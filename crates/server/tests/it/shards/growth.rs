@@ -122,19 +122,10 @@ fn the_work_of_a_busy_queue_moves_to_a_new_shard() {
     let mut names = (2..).map(|it| format!("orders-{it}"));
     let new = names.find(|it| shard_of(&cluster, 0, it) == 1).unwrap();
     client.line(&format!("DECLARE queue:{new}")).unwrap();
-    client.line("DECLARE exchange:orders-next kind:fanout").unwrap();
-    client.line(&format!("BIND exchange:orders-next queue:{new}")).unwrap();
-    let policy = "handover ^shop$ --alternate orders-next --apply-to exchanges --priority 1000";
-    cluster.done(0, &format!("policy set {policy}"));
-    let shown = cluster.done(0, "show exchange:shop");
-    assert!(shown.contains("orders-next"), "{shown}");
-    client.publish("exchange:shop key:order", b"before").unwrap();
-    client.line("UNBIND exchange:shop queue:orders key:order").unwrap();
-    client.publish("exchange:shop key:order", b"during").unwrap();
-    client.line(&format!("BIND exchange:shop queue:{new} key:order")).unwrap();
+    cluster.done(0, &format!("rebind orders {new}"));
     assert_eq!(client.publish("exchange:shop key:order", b"after").unwrap().seq >> 56, 1);
-    assert_eq!(bodies(&client.drain("orders").unwrap()), ["backlog", "before"]);
-    assert_eq!(bodies(&client.drain(&new).unwrap()), ["during", "after"]);
+    assert_eq!(bodies(&client.drain("orders").unwrap()), ["backlog"]);
+    assert_eq!(bodies(&client.drain(&new).unwrap()), ["after"]);
 }
 
 #[test]

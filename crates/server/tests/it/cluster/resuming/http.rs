@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::{Message, WebSocket};
 
 use super::{PATIENCE, SetOnDrop, all_grow, amqp, cluster_with, counts, long_drain, websocket};
+use crate::identity::{ROOT, root};
 
 /// The payload that follows the last number.
 const END: &str = "end";
@@ -254,7 +255,9 @@ fn claims_take_no_place_in_the_session_limit_at_a_new_leader() {
 
 #[test]
 fn a_claim_outlasts_its_user_and_its_node() {
-    let mut cluster = Cluster::with_users(3, "");
+    let mut cluster = Cluster::launched(3, |node| {
+        (node.configuration, node.user) = (root(), Some(ROOT.to_owned()));
+    });
     let (leader, node) = (cluster.leader(), cluster.follower());
     for (request, body) in [
         ("PUT /v1/queues/jobs", json!({})),
