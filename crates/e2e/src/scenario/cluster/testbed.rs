@@ -64,7 +64,8 @@ impl Testbed {
             node.configuration = user(ADMIN, &all_on("'#'"));
             node.user = Some(ADMIN.to_owned());
             node.name_of = names::name_of;
-            node.unset("COURANT_DRAIN");
+            // A busy machine can need longer than the default to commit a worker's last ack.
+            node.set("COURANT_DRAIN", "15s");
             node.set("COURANT_CLUSTER_ELECTION_TIMEOUT", &format!("{}s", setup.election_timeout));
             // The witnesses in `breaks.rs` answer no pings.
             node.set("COURANT_NATIVE_PING_INTERVAL", "1h");

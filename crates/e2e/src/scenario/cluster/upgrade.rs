@@ -92,7 +92,7 @@ fn claim_new_job(node: &Node) -> Result<Value> {
 fn claim(node: &Node) -> Result<Value> {
     let response = node.call("POST /v1/queues/claimed/claim?lease=1h", "")?;
     ensure!(response.status == 200, "{}", response.body);
-    Ok(response.json()["messages"][0]["id"].take())
+    Ok(response.json()["messages"][0]["id"].clone())
 }
 
 fn lead(node: &Node) -> Result<()> {
