@@ -3,8 +3,7 @@
  * directory after `--into`. With `--tests DIR`, it builds the tests instead.
  */
 import { copyFileSync, mkdirSync, readdirSync, readFileSync } from "node:fs";
-import { basename, dirname, join } from "node:path";
-import { fileURLToPath } from "node:url";
+import { basename, join } from "node:path";
 import { parseArgs } from "node:util";
 import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
@@ -12,7 +11,7 @@ import { build } from "esbuild";
 /** The size limit of all files together, after compression. */
 const KIB_MAX = 150;
 
-const here = dirname(fileURLToPath(import.meta.url));
+const here = import.meta.dirname;
 const { values } = parseArgs({ options: { into: { type: "string" }, tests: { type: "string" } } });
 
 if (values.tests) {

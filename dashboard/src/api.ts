@@ -67,7 +67,7 @@ export async function request<T>(
   path: string,
   body?: unknown,
   signal?: AbortSignal,
-  within: string = namespace,
+  within = namespace,
 ): Promise<T> {
   const headers: Record<string, string> = { "X-Requested-With": "XMLHttpRequest" };
   if (body !== undefined) headers["Content-Type"] = "application/json";
@@ -88,7 +88,7 @@ export async function request<T>(
   if (response.status === 401) onLogin();
   const text = await response.text();
   const isJson = response.headers.get("Content-Type")?.includes("json") ?? false;
-  const parsed: unknown = isJson && text ? parseJson(text) : undefined;
+  const parsed = isJson && text ? parseJson(text) : undefined;
   if (response.ok) return parsed as T;
   const detail = `The broker returned HTTP ${response.status}.`;
   const failure = { detail, ...parsed as Partial<Failure> };

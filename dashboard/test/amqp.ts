@@ -35,7 +35,7 @@ export async function openAmqp(address: string, name: string, queue: string): Pr
   await call(2, [20, 10], [0]);
   await call(2, [60, 70], [0, 0, ...short(queue), 0]);
   const closed = new Promise<number>((done) => {
-    socket.on("data", (bytes) => {
+    socket.on("data", (bytes: Buffer) => {
       // The reply code follows the method number of Connection.Close.
       const at = bytes.indexOf(Buffer.from([0, 10, 0, 50]));
       if (at >= 0) done(bytes.readUInt16BE(at + 4));

@@ -20,7 +20,7 @@ export class Client {
 
   private constructor(socket: Socket) {
     this.#socket = socket;
-    socket.on("data", (bytes) => {
+    socket.on("data", (bytes: Buffer) => {
       this.#rest = Buffer.concat([this.#rest, bytes]);
       while (this.#frame());
     });

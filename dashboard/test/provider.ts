@@ -80,7 +80,6 @@ export class IdentityProvider {
         customizers: {
           jwt: (_context, _token, jwt) => {
             if (this.issuesExpired) jwt.payload.exp = jwt.payload.iat;
-            return jwt;
           },
         },
       },
