@@ -1,5 +1,5 @@
 # The static binary, CA certificates and a configuration: see docs/operations/containers.md.
-FROM docker.io/library/rust:1.95.0-bookworm AS build
+FROM docker.io/library/rust:1.100.1-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends musl-tools
 WORKDIR /src
 COPY . .

@@ -23,7 +23,7 @@ jobs:
     timeout-minutes: 90
     # The checks install Debian packages. On Ubuntu, some of them are only available as snaps.
     container:
-      image: docker.io/library/rust:1.95.0-bookworm
+      image: docker.io/library/rust:1.100.1-bookworm
       # The tests mount file systems and create network namespaces. --init reaps orphaned processes.
       options: --privileged --init --shm-size 1g
     steps:
@@ -33,7 +33,7 @@ jobs:
       # Debian 12 has Node.js 18, which is too old for the dashboard and the TypeScript SDK.
       - uses: actions/setup-node@v6
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-version: 2.9.0-0
@@ -60,7 +60,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     # The Debian package requires a C library at least as new as the one that it was built with.
-    container: docker.io/library/rust:1.95.0-bookworm
+    container: docker.io/library/rust:1.100.1-bookworm
     steps:
       - uses: actions/checkout@v6
         with:
@@ -97,10 +97,10 @@ jobs:
         include:
           - platform: linux-amd64
             runner: ubuntu-24.04
-            container: docker.io/library/rust:1.95.0-bookworm
+            container: docker.io/library/rust:1.100.1-bookworm
           - platform: linux-arm64
             runner: ubuntu-24.04-arm
-            container: docker.io/library/rust:1.95.0-bookworm
+            container: docker.io/library/rust:1.100.1-bookworm
           - platform: macos-arm64
             runner: macos-15
     runs-on: ${{ matrix.runner }}
@@ -112,7 +112,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 20
+          node-version: 26
       - uses: astral-sh/setup-uv@v7
         with:
           enable-cache: false
@@ -162,7 +162,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 20
+          node-version: 26
       - run: mkdir -p target/sdks
       - name: Python
         run: python3 -m pip wheel --no-deps --wheel-dir target/sdks ./sdk/python

@@ -8,7 +8,7 @@ use std::process::Command;
 fn main() {
     println!("cargo::rerun-if-env-changed=COURANT_COMMIT");
     let named = std::env::var("COURANT_COMMIT").ok().filter(|commit| !commit.is_empty());
-    let commit = named.or_else(checked_out).map(|it| format!(" ({it:.8})")).unwrap_or_default();
+    let commit = named.or_else(checked_out).map_or_default(|it| format!(" ({it:.8})"));
     println!("cargo::rustc-env=VERSION_WITH_COMMIT={}{commit}", env!("CARGO_PKG_VERSION"));
     println!("cargo::rustc-check-cfg=cfg(test_hooks)");
     // A plain `cargo build --release` also has the feature, from `crates/test-features`.

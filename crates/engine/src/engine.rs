@@ -180,7 +180,7 @@ impl Engine {
 
     /// Returns the place where the failed permission checks of a session leave their details.
     pub fn last_denial(&self, session: SessionId) -> LastDenial {
-        self.volatile.sessions.get(session.0).map(|who| who.last_denial.clone()).unwrap_or_default()
+        self.volatile.sessions.get(session.0).map_or_default(|who| who.last_denial.clone())
     }
 
     /// Lets a session do anything with what has that name, or begins with it and `/`.

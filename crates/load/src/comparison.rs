@@ -190,7 +190,7 @@ impl Comparison {
             let mut row = vec![compared.load.clone(), compared.figure.to_owned()];
             for (at, side) in compared.of.iter().enumerate() {
                 row.push(side.map_or_else(|| "–".to_owned(), |side| compared.shown(side.median)));
-                row.extend((at > 0).then(|| side.map(|side| side.verdict()).unwrap_or_default()));
+                row.extend((at > 0).then(|| side.map_or_default(|side| side.verdict())));
             }
             rows.push(row);
         }

@@ -80,8 +80,7 @@ fn speed(load: &Measured, report: &Report) -> Vec<String> {
         shown(load.spread(|round| round.broker_cpu_us)),
         shown(load.spread(|round| Some(round.load_cpu_us))),
         load.spread(|round| round.broker_memory_bytes.map(float))
-            .map(|bytes| format!("{} MiB", precise(bytes.median / 1_048_576.0)))
-            .unwrap_or_default(),
+            .map_or_default(|bytes| format!("{} MiB", precise(bytes.median / 1_048_576.0))),
     ]
 }
 

@@ -171,7 +171,7 @@ fn run_campaign(plan: Option<&Plan>, arguments: &Arguments) -> Result<bool> {
             println!("No seed has reached {:?}.", summary.missing_pairs);
         }
         if let Some(seed) = summary.failures.keys().next() {
-            let bug = bug.map(|it| format!(" --bug {it}")).unwrap_or_default();
+            let bug = bug.map_or_default(|it| format!(" --bug {it}"));
             let plan = arguments.plan.as_ref().map(|it| format!(" --plan {}", it.display()));
             let plan = plan.unwrap_or_default();
             println!("To see the first failure, run: cargo xtask sim --seed {seed}{plan}{bug}");

@@ -42,7 +42,7 @@ impl Spares {
             SMALL_BYTES_MAX
         };
         let small = self.batches.iter().rposition(|spare| spare.buffer_bytes() <= max);
-        small.map(|at| self.batches.remove(at)).unwrap_or_default()
+        small.map_or_default(|at| self.batches.remove(at))
     }
 
     fn expected_bytes(&self) -> usize {
@@ -60,7 +60,7 @@ impl Spares {
         let needed = open.padded_bytes_with(more).max(self.expected_bytes());
         let fits = needed..=needed.saturating_mul(SLACK_MAX);
         let found = self.batches.iter().rposition(|spare| fits.contains(&spare.buffer_bytes()));
-        let mut other = found.map(|at| self.batches.remove(at)).unwrap_or_default();
+        let mut other = found.map_or_default(|at| self.batches.remove(at));
         if found.is_none() {
             // `more` is only an upper bound, so a huge one is left to the vector's own growth.
             let capacity = needed.min(BYTES_MAX).next_power_of_two();

@@ -49,7 +49,7 @@ pub(crate) fn check_cluster() -> Result<Outcome> {
 }
 
 fn run_against(arguments: &[String], broker: fn(&Path) -> Result<PathBuf>) -> Result<Outcome> {
-    let name = arguments.first().map(String::as_str).unwrap_or_default();
+    let name = arguments.first().map_or_default(String::as_str);
     if !NAMES.contains(&name) {
         bail!("no subcommand `{name}`: see `cargo xtask help`; campaigns: {}", NAMES.join(", "));
     }

@@ -121,7 +121,7 @@ impl Authenticator {
     }
 
     pub(crate) fn status(&self) -> LoginStatus {
-        let issuers = self.verifier().map(|it| it.key_status()).unwrap_or_default();
+        let issuers = self.verifier().map_or_default(|it| it.key_status());
         LoginStatus { failures: self.failures.lock().totals(), issuers }
     }
 

@@ -333,7 +333,7 @@ impl ShardSession {
     /// Returns the first messages of a queue, or none if this session may not browse it.
     async fn look(&mut self, queue: &str) -> Vec<Seen> {
         let part = self.see(queue, (0, LOOKED_AT_MAX), false).await;
-        part.map(|it| it.messages).unwrap_or_default()
+        part.map_or_default(|it| it.messages)
     }
 
     pub(super) fn explain_alarms(&self) -> Option<Finding> {

@@ -35,7 +35,7 @@ fn of_keys(status: &KeyStatus) -> Option<String> {
 fn of_series(Series { count, last, since_last, .. }: &Series) -> String {
     let (count, age) = (plural(*count, "login", "logins"), duration(since_last.passed_ms()));
     let what = if last.is_jwt { "a JWT" } else { "a login" };
-    let user = last.user.as_ref().map(|it| format!(" of user {it:?}")).unwrap_or_default();
+    let user = last.user.as_ref().map_or_default(|it| format!(" of user {it:?}"));
     let fix = match last.kind {
         FailureKind::DisabledUser => "Stop the client, or enable the user",
         FailureKind::ExpiredToken => "Give the client a new token",

@@ -47,7 +47,7 @@ fn first_escape(text: &[u8]) -> Option<(char, usize)> {
         b'r' => '\r',
         b't' => '\t',
         _ => {
-            let units = text.chunks_exact(6).map_while(code_unit);
+            let units = text.as_chunks::<6>().0.iter().map_while(|it| code_unit(it));
             let character = char::decode_utf16(units).next()?.ok()?;
             return Some((character, 6 * character.len_utf16()));
         }

@@ -37,7 +37,7 @@ fn decode(listed: &ListedPush) -> Option<PushDefinition> {
 /// the queue only while the subscription runs.
 pub(crate) fn note_missing_queue(report: &mut PushReport) {
     if let Some(queue) = report.queue.as_ref().filter(|_| report.paused) {
-        let reason = report.problem.take().map(|it| format!("{it}, and ")).unwrap_or_default();
+        let reason = report.problem.take().map_or_default(|it| format!("{it}, and "));
         report.problem = Some(format!(
             "{reason}queue {queue:?} does not exist. Declare it, or remove the subscription"
         ));

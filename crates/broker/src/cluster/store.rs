@@ -232,7 +232,7 @@ impl Store for ReplicatedStore {
     }
 
     fn committed(&self) -> Ticket {
-        self.pipeline().map(Pipeline::committed).unwrap_or_default()
+        self.pipeline().map_or_default(Pipeline::committed)
     }
 
     fn in_flight_bytes(&self) -> usize {

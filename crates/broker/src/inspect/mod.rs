@@ -384,7 +384,7 @@ impl Report {
         for (name, id, counts) in queues {
             let mut queue = QueueSeen {
                 name: name.to_string(),
-                options: engine.queue_policies(id).map(|all| all.options).unwrap_or_default(),
+                options: engine.queue_policies(id).map_or_default(|all| all.options),
                 policies: engine.queue_policies(id).cloned().unwrap_or_default(),
                 bytes: counts.bytes,
                 unread: unread.get(&id).cloned(),

@@ -50,7 +50,7 @@ impl History {
 }
 
 fn pack(number: u64) -> u16 {
-    let dropped = (u64::BITS - number.leading_zeros()).saturating_sub(DIGITS + 1);
+    let dropped = number.bit_width().saturating_sub(DIGITS + 1);
     // The result is below 2¹¹ × 54, so it fits. The leading bit carries into the exponent.
     u16::try_from((u64::from(dropped) << DIGITS) + (number >> dropped)).unwrap_or(u16::MAX)
 }

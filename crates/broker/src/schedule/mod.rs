@@ -378,8 +378,8 @@ impl ShardSession {
             }
             Some(ScheduleReport {
                 name: name.to_string(),
-                about: calendar.as_ref().map(Calendar::describe).unwrap_or_default(),
-                next_ms: next.map(|it| it.upcoming(after_ms, UPCOMING)).unwrap_or_default(),
+                about: calendar.as_ref().map_or_default(Calendar::describe),
+                next_ms: next.map_or_default(|it| it.upcoming(after_ms, UPCOMING)),
                 to: format!("{}:{}", of.kind, of.name),
                 cron: of.cron,
                 zone: of.zone,

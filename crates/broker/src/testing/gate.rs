@@ -54,7 +54,7 @@ impl Gate {
 
     fn fails_read(&self) -> bool {
         let one_less = |count: u32| count.checked_sub(1);
-        self.failing_reads.fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_less).is_ok()
+        self.failing_reads.try_update(Ordering::SeqCst, Ordering::SeqCst, one_less).is_ok()
     }
 
     fn pass_sync(&self) {

@@ -43,7 +43,7 @@ impl Network {
                 SharedLayout::new(count),
                 Arc::clone(&shared) as Arc<dyn Shards>,
             );
-            let opened = Broker::shard_in_memory(options, Some(partition).filter(|_| count > 1));
+            let opened = Broker::shard_in_memory(options, (count > 1).then_some(partition));
             // invariant: a broker in memory needs only a runtime.
             opened.expect("a broker in memory")
         };

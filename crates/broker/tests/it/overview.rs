@@ -37,7 +37,6 @@ fn names(view: &View, find: &Find<'_>) -> (Vec<String>, usize) {
     (found.into_iter().map(|queue| queue.name.to_string()).collect(), total)
 }
 
-#[expect(clippy::float_cmp, reason = "whole numbers, and a half")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rates_and_the_last_hour_are_those_of_what_was_done() {
     static CLOCK: AtomicU64 = AtomicU64::new(1000);

@@ -21,7 +21,7 @@ impl Ticket {
     /// Counts a send. Returns false if the message was withdrawn or has no retries left.
     pub(crate) fn begin_send(&self) -> bool {
         let next = |state: u32| (state < self.sends_max).then(|| state + 1);
-        self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, next).is_ok()
+        self.state.try_update(Ordering::AcqRel, Ordering::Acquire, next).is_ok()
     }
 
     /// Takes back the latest send, because the broker reported that it had no effect.

@@ -303,6 +303,9 @@ pub(crate) struct Ballot {
     pub(crate) is_transfer: bool,
     #[prost(bool, tag = "4")]
     pub(crate) is_granted: bool,
+    /// The leader that has asked for a transfer. Release 0.4.0 does not send it.
+    #[prost(message, optional, tag = "5")]
+    pub(crate) from: Option<Vote>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]

@@ -13,8 +13,8 @@ use futures_util::{Stream, StreamExt as _};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{BasicNode, RaftNetworkFactory, RaftNetworkV2};
@@ -50,19 +50,21 @@ impl From<Append> for AppendEntriesRequest<Types> {
 }
 
 impl Appended {
-    pub(crate) fn of(result: &StreamAppendResult<Types>) -> Self {
+    pub(crate) fn of(result: &AppendResult<Types>) -> Self {
         let none = Self::default();
         match *result {
             Ok(matching) => Self { matching: matching.map(Into::into), ..none },
-            Err(StreamAppendError::Conflict(id)) => Self { conflict: Some(id.into()), ..none },
-            Err(StreamAppendError::HigherVote(vote)) => Self { higher: Some(vote.into()), ..none },
+            Err(AppendError::Conflict { log_id, .. }) => {
+                Self { conflict: Some(log_id.into()), ..none }
+            }
+            Err(AppendError::HigherVote(vote)) => Self { higher: Some(vote.into()), ..none },
         }
     }
 
-    fn result(self) -> StreamAppendResult<Types> {
+    fn result(self) -> AppendResult<Types> {
         match (self.higher, self.conflict) {
-            (Some(vote), _) => Err(StreamAppendError::HigherVote(vote.into())),
-            (None, Some(id)) => Err(StreamAppendError::Conflict(id.into())),
+            (Some(vote), _) => Err(AppendError::HigherVote(vote.into())),
+            (None, Some(id)) => Err(AppendError::Conflict { log_id: id.into(), hint: None }),
             (None, None) => Ok(self.matching.map(Into::into)),
         }
     }
@@ -120,7 +122,7 @@ impl Peer {
     async fn append(
         &self,
         requests: BoxStream<'static, Append>,
-    ) -> RpcResult<BoxStream<'static, RpcResult<StreamAppendResult<Types>>>> {
+    ) -> RpcResult<BoxStream<'static, RpcResult<AppendResult<Types>>>> {
         // hyper polls the requests in its own task, which may outlive a failed call. That task
         // would keep openraft's state locked, so it has to end together with the responses.
         let (guard, ended) = tokio::sync::oneshot::channel::<()>();
@@ -155,8 +157,8 @@ impl Peer {
 
     async fn ask(&self, method: Method, ask: VoteRequest<Types>) -> RpcResult<VoteResponse<Types>> {
         let (vote, last) = (ask.vote.into(), ask.last_log_id.map(Into::into));
-        let request =
-            Ballot { vote, last, is_transfer: ask.leadership_transfer, is_granted: false };
+        let from = ask.leadership_transfer_from.map(Into::into);
+        let request = Ballot { vote, last, is_transfer: from.is_some(), from, is_granted: false };
         let ballot: Ballot = self.call(method, request).await?;
         Ok(VoteResponse::new(
             Vote::from(ballot.vote),
@@ -173,18 +175,18 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<Types>> {
+    ) -> RpcResult<AppendResult<Types>> {
         let response = self.call(Method::Heartbeat, Append::from(request));
         let response: Appended =
             timeout(option.hard_ttl(), response).await.map_err(timed_out)??;
-        Ok(response.result().into())
+        Ok(response.result())
     }
 
     fn stream_append<S>(
         &mut self,
         mut requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'_, RpcResult<BoxStream<'_, RpcResult<StreamAppendResult<Types>>>>>
+    ) -> BoxFuture<'_, RpcResult<BoxStream<'_, RpcResult<AppendResult<Types>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {

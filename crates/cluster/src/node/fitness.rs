@@ -67,7 +67,7 @@ pub(super) fn lacks_users(core: &Core) -> bool {
         return false;
     }
     let (peers, own) = (core.peers.all(), core.users.lock().clone());
-    let voters = core.member(0).map(|it| it.voters()).unwrap_or_default();
+    let voters = core.member(0).map_or_default(|it| it.voters());
     // A new node does not know the voters yet, and counts the nodes that have the data.
     let is_voter = |it: &&Hello| voters.contains(&it.node) || voters.is_empty() && it.applied > 0;
     let known = peers.values().filter_map(|peer| peer.hello.as_deref()).filter(is_voter);

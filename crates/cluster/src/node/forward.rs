@@ -77,7 +77,7 @@ impl Shards for Links {
     }
 
     fn timers(&self) -> Timers {
-        self.0.upgrade().map(|core| core.timers()).unwrap_or_default()
+        self.0.upgrade().map_or_default(|core| core.timers())
     }
 
     fn node(&self) -> u64 {

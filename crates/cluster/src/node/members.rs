@@ -115,13 +115,13 @@ fn next_voters(core: &Core, member: &Member) -> Option<BTreeSet<u64>> {
         // The previous leader did not finish its change.
         return Some(next.clone());
     }
-    membership.learner_ids().next()?;
+    membership.non_write_voter_ids().next()?;
     let lags = member.lags();
     let is_ready = |id: &u64| {
         let has_data = core.peers.member(*id).is_some_and(|it| it.applied > 0 && !it.is_repairing);
         has_data && lags.get(id).is_some_and(|lag| *lag <= LAG_MAX)
     };
-    let ready: Vec<u64> = membership.learner_ids().filter(is_ready).collect();
+    let ready: Vec<u64> = membership.non_write_voter_ids().filter(is_ready).collect();
     let is_placing =
         member.shard == 0 && core.is_sharded() && !core.is_placed.load(Ordering::Relaxed);
     let is_early = is_placing || ready.len() + 1 < founders(core, member);
@@ -185,7 +185,7 @@ pub(super) async fn add(core: &Core, join: Join) -> Result<u64, Status> {
     }
     let new = BasicNode::new(&address);
     let is_stale = |id: &u64| *id != node && stored.membership().get_node(id) == Some(&new);
-    let stale = stored.membership().learner_ids().filter(is_stale).collect();
+    let stale = stored.membership().non_write_voter_ids().filter(is_stale).collect();
     let changes =
         vec![ChangeMembers::RemoveNodes(stale), ChangeMembers::AddNodes([(node, new)].into())];
     let index = change(core, member, ChangeMembers::Batch(changes)).await?;

@@ -178,7 +178,7 @@ impl Peers for Others {
     }
 
     fn problems(&self) -> Vec<String> {
-        self.core.upgrade().map(|core| super::status::report(&core).problems).unwrap_or_default()
+        self.core.upgrade().map_or_default(|core| super::status::report(&core).problems)
     }
 
     fn shards(&self) -> u16 {

@@ -125,16 +125,16 @@ impl Joined {
         }
         *self.member.health.contacted.lock() = Some(clock::now());
         let request = AppendEntriesRequest::<Types>::from(request);
-        let previous = request.prev_log_id;
         let response = self.member.raft.append_entries(request).await.map_err(stopped)?;
-        Ok(Appended::of(&response.into_stream_result(previous, previous)))
+        Ok(Appended::of(&response))
     }
 
     async fn vote(self, method: Method, ballot: Ballot) -> Result<Ballot, Status> {
+        let current = || self.member.log.state().vote.filter(|_| ballot.is_transfer);
         let request = VoteRequest {
             vote: ballot.vote.into(),
             last_log_id: ballot.last.map(Into::into),
-            leadership_transfer: ballot.is_transfer,
+            leadership_transfer_from: ballot.from.or_else(current).map(Into::into),
         };
         let raft = &self.member.raft;
         let response = if method == Method::Vote {
@@ -144,7 +144,7 @@ impl Joined {
         };
         let response = response.map_err(stopped)?;
         let (vote, last) = (response.vote.into(), response.last_log_id.map(Into::into));
-        Ok(Ballot { vote, last, is_transfer: false, is_granted: response.vote_granted })
+        Ok(Ballot { vote, last, is_transfer: false, from: None, is_granted: response.vote_granted })
     }
 
     async fn transfer(self, Transfer { from, to, last }: Transfer) -> Result<(), Status> {

@@ -39,7 +39,7 @@ pub(super) fn serving_leader(core: &Core, shard: u16) -> Option<u64> {
 /// and no other one is joining.
 pub(super) fn is_settled(core: &Core, shard: u16) -> bool {
     let is_current = |member: &Member| {
-        member.is_caught_up() && member.membership().membership().learner_ids().count() == 0
+        member.is_caught_up() && member.membership().membership().non_write_voter_ids().count() == 0
     };
     serving_leader(core, shard).is_some()
         && core.member(shard).map_or(shard != 0, |member| is_current(&member))
@@ -69,7 +69,7 @@ fn without_leader(core: &Core, shard: u16) -> (ClusterState, String) {
         let known = Some(voters.count()).filter(|count| *count > 0);
         (known.unwrap_or(core.options.replicas.into()), online)
     };
-    let of = core.label(shard).map(|shard| format!(" for shard {shard}")).unwrap_or_default();
+    let of = core.label(shard).map_or_default(|shard| format!(" for shard {shard}"));
     if online > voters / 2 && is_resuming(core, shard) {
         let text = format!(
             "no leader{of}: the new one is waiting for a node that does not respond; try again in \
@@ -280,7 +280,7 @@ fn replica(view: &View, shard: u16, seat: &Seat, leader: Option<u64>) -> Replica
 
 fn nodes(core: &Core, peers: &BTreeMap<String, Peer>, leader: Option<u64>) -> Vec<NodeStatus> {
     let own = view::hello(core);
-    let membership = core.member(0).map(|member| member.membership()).unwrap_or_default();
+    let membership = core.member(0).map_or_default(|member| member.membership());
     let mut all: Vec<_> = membership.nodes().map(|(id, node)| (node.addr.clone(), *id)).collect();
     let is_member = |address: &&String| membership.nodes().any(|(_, node)| node.addr == **address);
     all.extend(core.options.peers.iter().filter(|it| !is_member(it)).map(|it| (it.clone(), 0)));

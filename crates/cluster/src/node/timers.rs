@@ -20,6 +20,8 @@ pub(super) struct Timers {
     vote: Option<(Vote, Instant)>,
     /// The number of terms since the last leader.
     rounds: u32,
+    /// Whether elections and heartbeats are on. Setting either wakes the Raft thread.
+    switches: Option<(bool, bool)>,
 }
 
 impl Timers {
@@ -34,8 +36,8 @@ impl Timers {
         }
         let voted = self.vote.map_or(Duration::MAX, |(_, then)| then.elapsed());
         let (timeout, delay) = (core.options.election_timeout, fitness::disk_delay(core, member));
-        let (raft, is_alone) = (member.raft.runtime_config(), member.voters() == [member.id]);
-        raft.elect(!core.is_stopping() && voted >= delay + self.rounds * timeout * 3 / 4);
+        let is_alone = member.voters() == [member.id];
+        let elects = !core.is_stopping() && voted >= delay + self.rounds * timeout * 3 / 4;
 
         let (own, acked) = member.metrics(|metrics| {
             let own = metrics.state.is_leader().then_some(metrics.vote.leader_id);
@@ -50,7 +52,11 @@ impl Timers {
         // Ending a term costs more than a short stall, so the clients stay for a second lease.
         update(&member.role.leading, own.filter(|_| leases < 2));
         // Without a majority, the leader pauses its heartbeats so that the others can elect.
-        raft.heartbeat(own.is_none() || !matches!(leases % 4, 1 | 2));
+        let beats = own.is_none() || !matches!(leases % 4, 1 | 2);
+        if self.switches.replace((elects, beats)) != Some((elects, beats)) {
+            member.raft.runtime_config().elect(elects);
+            member.raft.runtime_config().heartbeat(beats);
+        }
     }
 }
 

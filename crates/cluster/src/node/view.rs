@@ -115,7 +115,7 @@ impl View {
 
     /// Returns the members of a shard, as far as they are known.
     pub(super) fn seats(&self, shard: u16) -> &[Seat] {
-        self.shard(shard).map(|report| &report.seats[..]).unwrap_or_default()
+        self.shard(shard).map_or_default(|report| &report.seats[..])
     }
 
     /// Returns the report of a member if it is online.

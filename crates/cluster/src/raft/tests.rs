@@ -105,7 +105,7 @@ async fn a_batch_larger_than_a_frame_is_read_back_after_a_restart() {
     let mut log = open(&disk);
     log.blocking_append(entries.clone()).await.unwrap();
     log.close();
-    assert!(open(&disk).try_get_log_entries(..).await.unwrap() == entries);
+    assert_eq!(open(&disk).try_get_log_entries(..).await.unwrap(), entries);
 }
 
 #[tokio::test]

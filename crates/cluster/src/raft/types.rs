@@ -22,8 +22,7 @@ openraft::declare_raft_types!(pub(crate) Types: D = Payload, R = (), AsyncRuntim
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 pub(crate) type LogId = openraft::LogId<LeaderId>;
 pub(crate) type Vote = openraft::Vote<LeaderId>;
-pub(crate) type Entry =
-    openraft::Entry<LeaderId, openraft::EntryPayload<Payload, u64, openraft::BasicNode>>;
+pub(crate) type Entry = openraft::Entry<LeaderId, openraft::EntryPayload<Payload, Membership>>;
 pub(crate) type Membership = openraft::Membership<u64, openraft::BasicNode>;
 pub(crate) type StoredMembership = alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<Types>;
@@ -55,7 +54,7 @@ pub(crate) fn config(election_timeout: Duration) -> openraft::Config {
         max_payload_entries: 16,
         broadcast_submitted_on_append: Some(true),
         state_machine_channel_size: Some(1 << 16),
-        backoff: "20ms 40ms ...500ms".to_owned(),
+        backoff: Some("20ms 40ms ...500ms".to_owned()),
         ..openraft::Config::default()
     }
 }

@@ -7,6 +7,7 @@
 //! From 0.4.0 on, `record.py` generates one module for each release. It also has the signatures,
 //! the types of fields, trait implementations, and the exhaustive patterns that users can write.
 
+#![expect(clippy::unneeded_wildcard_pattern, reason = "the patterns prove that fields exist")]
 #![allow(deprecated, unused_imports, reason = "naming the items is the test")]
 
 /// Requires that a struct has these fields. Without `..` it must have no others, because users

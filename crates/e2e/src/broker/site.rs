@@ -188,7 +188,7 @@ impl Site {
     /// Waits for a log line that contains all of these.
     pub fn await_log(&self, parts: &[&str]) {
         let has_all = |line: &str| parts.iter().all(|part| line.contains(part));
-        let of_leader = || self.cluster.as_ref().map(|it| it[0].log()).unwrap_or_default();
+        let of_leader = || self.cluster.as_ref().map_or_default(|it| it[0].log());
         let log = || self.server().stderr() + &of_leader();
         until(&format!("a log line has {parts:?}"), || log().lines().any(has_all));
     }

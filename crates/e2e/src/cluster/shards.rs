@@ -75,7 +75,7 @@ pub fn is_balanced(status: &Value) -> bool {
 }
 
 fn list(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
+    value.as_array().map_or_default(Vec::as_slice)
 }
 
 fn text(value: &Value) -> Option<String> {

@@ -223,7 +223,7 @@ impl Engine {
             Some(exchange) => {
                 let both = [&self.durable.bindings, &self.volatile.bindings].into_iter();
                 let mut keys = both.flat_map(|all| all.leading_to(Target::Queue(queue.id)));
-                let key = keys.next().map(|(_, key)| key.clone()).unwrap_or_default();
+                let key = keys.next().map_or_default(|(_, key)| key.clone());
                 Some((self.exchange_name(exchange)?.clone(), key))
             }
             None => None,

@@ -172,7 +172,7 @@ impl Engine {
     fn dead_letters_of(&self, queue: &Queue) -> Vec<QueueId> {
         let route = |to| self.resolve_in(queue.namespace, to, &[], true).ok();
         let route = queue.failure_destination().and_then(route);
-        let mut found: Vec<_> = route.map(|route| route.queues().collect()).unwrap_or_default();
+        let mut found: Vec<_> = route.map_or_default(|route| route.queues().collect());
         if queue.keeps_failures() {
             let own = self.find_queue(queue.namespace, &dead_letter_queue(queue.name.as_str()));
             let own = own.filter(|id| !found.contains(id));

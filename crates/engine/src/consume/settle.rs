@@ -111,8 +111,7 @@ impl Engine {
             }
             Selector::UpTo(handle) => {
                 let id = self.holder(session, handle)?;
-                let list =
-                    self.volatile.subscriptions.get(id.0).map(|s| s.open).unwrap_or_default();
+                let list = self.volatile.subscriptions.get(id.0).map_or_default(|s| s.open);
                 let named = self.volatile.leases.at(handle.lease);
                 if named.is_none_or(|open| !self.queues.all.contains_key(&open.queue)) {
                     return Err(Refusal::NotOpen);

@@ -381,7 +381,7 @@ fn take_inline(input: &mut Input<'_>, mask: u8) -> Result<Chunk, Bad> {
         }
     }
     if added_for(mask) == WITH_MORE {
-        rare = take_rare(mask, count, input)?.map(|rare| *rare).unwrap_or_default();
+        rare = take_rare(mask, count, input)?.map_or_default(|rare| *rare);
     }
     let mut chunk = Chunk::growing(count);
     for (index, row) in rows.into_iter().enumerate() {

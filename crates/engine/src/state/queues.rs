@@ -144,7 +144,7 @@ impl Queues {
             return false;
         }
         let source = self.all.get_mut(&from);
-        let chunks = source.map(|queue| queue.fork(first, &mut self.shared)).unwrap_or_default();
+        let chunks = source.map_or_default(|queue| queue.fork(first, &mut self.shared));
         let has_any = !chunks.is_empty();
         self.lists.forks.insert(to);
         self.edit(to, |queue| queue.adopt(chunks));

@@ -149,7 +149,7 @@ fn take_reply(input: &[u8]) -> Result<Taken<'_>> {
     };
     match reply {
         text::Reply::Msg { fields, body, .. } => {
-            let field = |key| fields.get(key).map(|value| value.raw()).unwrap_or_default();
+            let field = |key| fields.get(key).map_or_default(|value| value.raw());
             let (correlation, reply_to) = (field("correlation_id"), field("reply_to"));
             Ok(Some((consumed, Some(Letter { correlation, reply_to, body }))))
         }

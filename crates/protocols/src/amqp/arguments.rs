@@ -160,7 +160,7 @@ pub(crate) fn declared_arguments(settings: &QueuePolicies) -> Object {
         now.remove("x-delivery-limit");
     }
     let then = queue_policies((true, false, false), &written);
-    let then = then.map(|it| arguments_of(&it)).unwrap_or_default();
+    let then = then.map_or_default(|it| arguments_of(&it));
     written.retain(|name, _| then.get(name) == now.get(name));
     now.extend(written);
     now

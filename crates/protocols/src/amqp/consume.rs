@@ -138,7 +138,7 @@ impl Channel {
     /// single active consumer.
     async fn rules_of(&mut self, queue: &str) -> (u64, bool, bool) {
         let found = self.session.routed().probe_queue(queue).await;
-        let settings = found.map(|(_, it)| it).unwrap_or_default();
+        let settings = found.map_or_default(|(_, it)| it);
         (
             settings.consumer_timeout_ms.unwrap_or(VISIBILITY_MS_MAX),
             settings.queue_type == QueueType::Quorum,

@@ -45,7 +45,7 @@ impl Source {
         options.jwks_token_file.as_deref().map(read_token).transpose()?;
         let proxy = options.proxy_url.as_deref().map(|url| {
             let any = hyper::Uri::from_static("https://localhost");
-            let proxy = Matcher::builder().https(url).build().intercept(&any).filter(is_http);
+            let proxy = Matcher::builder().https(url).build_lossy().intercept(&any).filter(is_http);
             // The URL can contain a password.
             proxy.ok_or("proxy_url must have the form http://[USER:PASSWORD@]HOST:PORT")
         });

@@ -27,7 +27,7 @@ pub(super) enum Path {
 pub(super) struct Options {
     pub(super) qos: u8,
     pub(super) is_retained: bool,
-    pub(super) ids: SmallVec<[u32; 4]>,
+    pub(super) ids: SmallVec<u32, 4>,
 }
 
 impl Options {

@@ -58,7 +58,7 @@ pub(super) struct Handler {
     /// Held by who listens to `$SYS`.
     pub(super) sys: Option<Arc<sys::Listener>>,
     /// The `QoS` 2 messages that the client has sent and not released, with their records.
-    pub(super) unreleased: HashMap<u16, SmallVec<[MessageId; 1]>>,
+    pub(super) unreleased: HashMap<u16, SmallVec<MessageId, 1>>,
     /// Whether a `QoS` 2 message has been rejected on this connection.
     pub(super) has_rejected: bool,
 

@@ -259,7 +259,7 @@ impl Handler {
 /// Collects PUBACK and PUBREC packets for the outbox.
 struct Acks<'h> {
     agreed: &'h Agreed,
-    unreleased: &'h mut HashMap<u16, SmallVec<[MessageId; 1]>>,
+    unreleased: &'h mut HashMap<u16, SmallVec<MessageId, 1>>,
     has_rejected: &'h mut bool,
     out: &'h mut Vec<u8>,
     /// The commit that has to complete before `out` is sent.

@@ -149,7 +149,7 @@ impl Port {
     fn request_place(&self) {
         let used = self.used_reserve();
         let add = |count: usize| Some((count + 1).min(used));
-        let _ = self.wanted_places.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        let _ = self.wanted_places.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
 
     /// Returns true if a blocked publisher should close, so that consumers can connect.
@@ -160,7 +160,7 @@ impl Port {
     /// Takes one such request. If there was one, the caller has to close.
     pub(super) fn take_place_request(&self) -> bool {
         let take = |count: usize| count.checked_sub(1);
-        self.wanted_places.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+        self.wanted_places.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
     /// The certificate as it is now, and whether TLS is required.

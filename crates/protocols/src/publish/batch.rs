@@ -6,7 +6,7 @@ use courant::{Header, Outgoing, Properties, Session};
 use smallvec::SmallVec;
 
 /// A list that needs no allocation for a client that sends one command at a time.
-type Short<T> = SmallVec<[T; 4]>;
+type Short<T> = SmallVec<T, 4>;
 
 /// Messages that go to the broker together. `T` is the receipt of a command, and `D` holds the
 /// properties of a message.

@@ -298,7 +298,7 @@ impl Webhook {
             Outcome::Stale => {}
             _ if !self.flow.pace.is_blocked(now) => task.reporter.active(),
             Outcome::Throttled(wait) => {
-                let time = wait.map(|it| format!(" for {} s", it.as_secs())).unwrap_or_default();
+                let time = wait.map_or_default(|it| format!(" for {} s", it.as_secs()));
                 let text = format!("the endpoint asked the broker to wait{time}");
                 task.reporter.problem(Problem(PushState::Throttled, text));
             }

@@ -116,7 +116,7 @@ impl Publisher {
         let session = self.broker.internal_session(&options.namespace, &principal, client);
         let mut session = session.map_err(|it| Refused::about(it, &options.namespace))?;
         session.session().publish_mode_mut().on_blocking_queue = OnBlockingQueue::Reject;
-        let cause = Some(self.cause(Refusal::Closing)).filter(|_| !self.is_forwarded);
+        let cause = (!self.is_forwarded).then_some(self.cause(Refusal::Closing));
         let uncommitted =
             Uncommitted::new(session.session().outbox(), &self.shared.counters, cause);
         Ok(Open { session, uncommitted })

@@ -72,7 +72,7 @@ pub(crate) fn outside_effects(path: &Path) -> Option<Vec<String>> {
     if let Some(Node::List(outboxes)) = find(&table, "outboxes") {
         for outbox in outboxes {
             let Node::Table(keys) = outbox else { continue };
-            let name = find(keys, "name").map(Node::to_text).unwrap_or_default();
+            let name = find(keys, "name").map_or_default(Node::to_text);
             effects.push(format!("the outbox relay {name:?}, which takes and deletes rows"));
         }
     }

@@ -150,7 +150,7 @@ impl Field {
             }
             Self::Switch(at) => at(from).to_string(),
             Self::Host(at) | Self::Peer(at) | Self::Name(at) => at(from).clone(),
-            Self::MaybeSocket(at) => at(from).map(|it| it.to_string()).unwrap_or_default(),
+            Self::MaybeSocket(at) => at(from).map_or_default(|it| it.to_string()),
             Self::Address(at) => at(from).to_string(),
             Self::MaybeAddress(at) => {
                 at(from).as_ref().map_or_else(|| OFF.to_owned(), ToString::to_string)

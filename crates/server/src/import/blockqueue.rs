@@ -93,7 +93,7 @@ fn database(driver: &str, keys: &mut Keys, page: &mut Page) -> Result<(), Import
             if !url.contains("://") || url.contains('@') {
                 return Err(invalid("turso.url", "a URL such as libsql://HOST?authToken=TOKEN"));
             }
-            let token = Some(("?authToken=", "TURSO_AUTH_TOKEN", "")).filter(|_| !query.is_empty());
+            let token = (!query.is_empty()).then_some(("?authToken=", "TURSO_AUTH_TOKEN", ""));
             page.database(url, token);
         }
         "pgsql" => {

@@ -264,7 +264,7 @@ fn left(keys: &Keys, known: &[(&str, Fate)]) -> Vec<String> {
             None => {
                 // The value of an unknown key may be a secret.
                 let meant = nearest(name, known.iter().map(|(key, _)| *key));
-                let meant = meant.map(|it| format!("; did you mean {it}?")).unwrap_or_default();
+                let meant = meant.map_or_default(|it| format!("; did you mean {it}?"));
                 lines.push(format!("{name}: not a Polestar key{meant}"));
                 continue;
             }

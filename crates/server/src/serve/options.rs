@@ -26,7 +26,7 @@ impl Settings {
     /// Names the data directory or the database, without credentials.
     pub(crate) fn store_name(&self) -> String {
         match self.storage_url() {
-            Some(url) => Url::parse(url).map(|url| url.to_string()).unwrap_or_default(),
+            Some(url) => Url::parse(url).map_or_default(|url| url.to_string()),
             None => self.data.display().to_string(),
         }
     }

@@ -17,7 +17,7 @@ fn string(bytes: &[u8]) -> String {
 
 impl Dialect for Text {
     fn encode(&mut self, id: Option<u64>, command: Command<'_>, out: &mut Exchanged) {
-        let token = id.map(|id| format!(" req:{id}")).unwrap_or_default();
+        let token = id.map_or_default(|id| format!(" req:{id}"));
         let (verb, body) = (command.verb(), command.body());
         let rest = &command.0[verb.len()..];
         let line = match verb {

@@ -115,7 +115,7 @@ impl Running<'_> {
             self.connections += 1;
             // A broker that stops can publish a will both before and after its restart.
             self.expect_will(0, usize::MAX);
-            let will = Some(self.status("offline")).filter(|_| self.script.has_wills);
+            let will = self.script.has_wills.then_some(self.status("offline"));
             if self.client.try_connect(will.as_ref()).await.is_err() {
                 self.client.pause(start_ms).await;
                 continue;

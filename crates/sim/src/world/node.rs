@@ -155,7 +155,7 @@ impl Node {
             return Some(Duration::ZERO);
         }
         let (seen, world) = (*self.seen.lock(), self.world);
-        let wanted = Some(process).filter(|_| seen.iter().any(|it| it.0 == Some(process)));
+        let wanted = seen.iter().any(|it| it.0 == Some(process)).then_some(process);
         let silence = |index: usize| {
             let node = world.nodes().find(|it| it.index == index);
             let is_stopping =

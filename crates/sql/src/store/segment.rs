@@ -214,7 +214,7 @@ fn convert(mut row: crate::value::Row, base: i64) -> Result<Row, Error> {
     let number = u32::try_from(row.int(0)? - base)
         .map_err(|_| Error::new(ErrorKind::Corrupt, "a row of the WAL has an invalid number"))?;
     // A value of another type fails the store's checksum.
-    let mut blob = |column| row.take(column).into_bytes().map(Vec::from).unwrap_or_default();
+    let mut blob = |column| row.take(column).into_bytes().map_or_default(Vec::from);
     Ok(Row { number, heads: blob(1), bodies: blob(2) })
 }
 

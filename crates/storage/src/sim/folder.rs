@@ -91,7 +91,7 @@ impl SimFolder {
             }
         }
         let settled = |file: usize| {
-            self.files.get(file).map(|contents| contents.settled(file, kept)).unwrap_or_default()
+            self.files.get(file).map_or_default(|contents| contents.settled(file, kept))
         };
         names.into_iter().map(|(name, file)| (name, settled(file))).collect()
     }

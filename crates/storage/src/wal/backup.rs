@@ -245,7 +245,7 @@ impl Backup {
         let mut window = Window::over(Arc::clone(&held.file), held.seed)?;
         each_sector(&mut window, offset, &mut |_, sector| {
             let found = BatchHeader::decode(sector, held.seed);
-            durable = durable.max(found.map(|header| header.durable).unwrap_or_default());
+            durable = durable.max(found.map_or_default(|header| header.durable));
             durable > place
         })?;
         Ok(durable > place)

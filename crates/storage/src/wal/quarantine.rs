@@ -178,7 +178,7 @@ impl Check {
     }
 
     fn replace_manifest(&self, manifest: &Manifest) -> Result<(), CheckError> {
-        let mut copies = Copies::read(&*self.disk).map(|read| read.0).unwrap_or_default();
+        let mut copies = Copies::read(&*self.disk).map_or_default(|read| read.0);
         let writing = failed("writing", manifest::NAMES[0]);
         let replaced = copies.replace(&*self.disk, manifest, false);
         replaced.map_err(|cause| writing(io::Error::other(cause.to_string())))

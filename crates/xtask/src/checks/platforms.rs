@@ -11,8 +11,11 @@ use crate::packages::{self, Package};
 use crate::process::{self, Outcome, passed};
 use crate::tools;
 
+/// The latest one from conda-forge, which is older than the project's.
 const TOOLCHAIN: &[&str] =
     &["rust=1.96.0", "rust-src=1.96.0", "rust-std-aarch64-apple-darwin=1.96.0"];
+/// Enables the library features that we use, and that are still unstable in [`TOOLCHAIN`].
+const NEWER_FEATURES: &str = "-Zcrate-attr=feature(result_option_map_or_default) -Aunused-features";
 pub(super) const ARM64: &[Package] = &[
     ("aarch64-linux-gnu-g++", "g++-aarch64-linux-gnu", "brings the C compiler and its libc"),
     ("qemu-aarch64", "qemu-user", "runs the binary"),
@@ -27,8 +30,15 @@ pub(super) fn macos(root: &Path) -> Result<Outcome> {
     let Some(mut cargo) = cargo(root)? else { return Ok(not_checked()) };
     let compiler = script(root, "no-cc", NO_COMPILER)?;
     cargo.env("CC_aarch64_apple_darwin", &compiler).env("AR_aarch64_apple_darwin", &compiler);
-    cargo.env("SDKROOT", "/").env("RUSTFLAGS", "-D warnings");
-    process::run(cargo.args(["check", "--locked", "--target", "aarch64-apple-darwin"])).map(passed)
+    cargo.env("SDKROOT", "/").env("RUSTFLAGS", format!("{NEWER_FEATURES} -D warnings"));
+    process::run(cargo.args([
+        "check",
+        "--locked",
+        "--ignore-rust-version",
+        "--target",
+        "aarch64-apple-darwin",
+    ]))
+    .map(passed)
 }
 
 /// Returns `None` if the toolchain cannot be installed.
@@ -36,7 +46,7 @@ pub(super) fn build_arm64(root: &Path) -> Result<Option<PathBuf>> {
     let Some(mut cargo) = cargo(root)? else { return Ok(None) };
     packages::install_these(ARM64)?;
     // conda-forge has no standard library of this version for the target.
-    cargo.env("RUSTC_BOOTSTRAP", "1").args(["build", "--locked", "-Zbuild-std"]);
+    cargo.args(["build", "--locked", "--ignore-rust-version", "-Zbuild-std"]);
     cargo.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc");
     cargo.args(["--target", "aarch64-unknown-linux-gnu", "-p", "courant-server"]);
     process::built(&mut cargo, "courant").map(Some)
@@ -59,6 +69,7 @@ fn cargo(root: &Path) -> Result<Option<Command>> {
     let mut cargo = Command::new(programs.join("cargo"));
     cargo.current_dir(root).env("RUSTC", programs.join("rustc"));
     cargo.env("CARGO_TARGET_DIR", "target/platforms").env("CARGO_INCREMENTAL", "0");
+    cargo.env("RUSTC_BOOTSTRAP", "1").env("RUSTFLAGS", NEWER_FEATURES);
     cargo.env("CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER", "cc");
     Ok(Some(cargo))
 }

@@ -27,6 +27,7 @@ pub(super) async fn page(session: &mut Session, list: &List) -> Result<Merged<An
     Ok(merged.map(|_| answer))
 }
 
+#[expect(clippy::unneeded_wildcard_pattern, reason = "other uses of the macro need the field")]
 async fn to_answer(session: &mut Session, list: &List, page: EntryPage) -> Result<Answer, Refused> {
     let part = list.offset.map(|offset| offset..offset.saturating_add(PART_BYTES_MAX));
     if let (Collection::Schedules, Some(part)) = (list.what, part.clone()) {

@@ -303,7 +303,7 @@ impl Homes {
             let Some(stored) = stored.filter(|it| it.node == node) else {
                 let is_known = self.shard().lock().engine.homes().contains_key(&home);
                 let may_resume_later = is_known && self.shard().phase() > Phase::Serving;
-                return Err(Some(stream::ENDED).filter(|_| !may_resume_later));
+                return Err((!may_resume_later).then_some(stream::ENDED));
             };
             arrivals.insert(home, Arrival { stored, links, states, done });
         }

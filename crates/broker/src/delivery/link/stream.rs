@@ -294,7 +294,7 @@ impl Stream {
             let next = timeout_at(progress.deadline, self.reconnect(&line, progress.stream)).await;
             let Ok(Some(next)) = next else { return };
             connection = next;
-            self.note_continued(Some(current).filter(|_| was_open));
+            self.note_continued(was_open.then_some(current));
             if *verdict == Some(stream::ACCEPTED) {
                 self.status.send_replace(Status::Connected);
             }

@@ -126,7 +126,7 @@ impl Sample {
     fn next_row(&self, known: Option<&Row>, queue: SampledQueue, now_ms: u64) -> Row {
         let start_ms = if self.time_ms > 0 { self.time_ms } else { now_ms };
         Row {
-            rates: known.map(|known| known.rates).unwrap_or_default(),
+            rates: known.map_or_default(|known| known.rates),
             since: queue.oldest.and(known).and_then(|known| known.since),
             is_dead: known.is_some_and(|known| known.is_dead),
             is_unreachable: known.is_some_and(|known| known.is_unreachable),
@@ -216,13 +216,13 @@ impl Samples {
     pub(crate) fn history_of(&self, id: QueueId, row: Option<&Row>) -> (Vec<Point>, EngineTime) {
         let kept = self.0.lock();
         let there = kept.queues.get(&id);
-        let mut points = there.map(|there| there.points.points()).unwrap_or_default();
+        let mut points = there.map_or_default(|there| there.points.points());
         let passed_ms = kept.last.time_ms.saturating_sub(kept.minute_ms);
         let Some(row) = row.filter(|row| passed_ms > 0 && row.queue.totals != Totals::default())
         else {
             return (points, EngineTime(kept.minute_ms));
         };
-        let before = there.map(|there| there.totals).unwrap_or_default();
+        let before = there.map_or_default(|there| there.totals);
         let step_ms = u64::try_from(STEP_OF_QUEUE.as_millis()).unwrap_or(u64::MAX);
         let whole = |part: u64| part.saturating_mul(step_ms) / passed_ms;
         let Point { published, delivered, settled, .. } = done(&before, &row.queue.totals);
@@ -313,7 +313,7 @@ impl Sampler {
                 let known = earlier.next_if(|one| one.place() == place);
                 let known = known.filter(|known| known.queue.id == queue.id);
                 let mut row = before.next_row(known, queue, sample.time_ms);
-                let totals = known.map(|known| known.queue.totals).unwrap_or_default();
+                let totals = known.map_or_default(|known| known.queue.totals);
                 if before.time_ms > 0 {
                     row.rates = Rates::between(&totals, &row.queue.totals, passed_ms);
                 }

@@ -141,7 +141,7 @@ impl Persistent {
         }
         let now_ms = session.now_ms();
         let next = |due_ms| (due_ms <= now_ms).then_some(now_ms + interval_ms - interval_ms / 20);
-        Ok(self.sys_due_ms.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next).is_ok())
+        Ok(self.sys_due_ms.try_update(Ordering::SeqCst, Ordering::SeqCst, next).is_ok())
     }
 }
 

@@ -96,7 +96,7 @@ impl Call<'_> {
             let _ = state.engine.unsubscribe(self.session, subscription);
             state.receivers.remove(&subscription)
         });
-        self.received = receiver.ok().flatten().map(|it| it.received).unwrap_or_default();
+        self.received = receiver.ok().flatten().map_or_default(|it| it.received);
     }
 }
 

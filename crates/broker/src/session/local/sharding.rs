@@ -62,7 +62,7 @@ impl ShardSession {
     /// Generates a queue name that is not in use and will never be generated again.
     pub(crate) fn give_queue_name(&self) -> String {
         let home = self.shard.partition.get().filter(|it| it.is_home());
-        let suffix = home.map(|it| format!(".{:x}", it.shards.node())).unwrap_or_default();
+        let suffix = home.map_or_default(|it| format!(".{:x}", it.shards.node()));
         let generate = || self.shard.lock().engine.give_queue_name() + &suffix;
         let mut names = std::iter::repeat_with(generate).take(NAMES_MAX);
         names.find(|it| self.suits_new_queue(it)).unwrap_or_else(generate)

@@ -13,9 +13,9 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// Returns one destination for each name that can have its own owner.
-fn parts(known: &CachedRoute) -> SmallVec<[Publish<'_>; 1]> {
+fn parts(known: &CachedRoute) -> SmallVec<Publish<'_>, 1> {
     let (first, more) = (known.publish(), known.more_keys.iter());
-    let mut parts = SmallVec::from_buf([first]);
+    let mut parts = SmallVec::from([first]);
     match first {
         Publish::Queue(_) => {
             parts.extend(more.map(|key| Publish::Queue(std::str::from_utf8(key).unwrap_or(""))));

@@ -195,7 +195,7 @@ impl Shard {
 
     /// Returns the limits on waiting for other shards.
     pub(crate) fn timers(&self) -> Timers {
-        self.partition.get().map(|it| it.shards.timers()).unwrap_or_default()
+        self.partition.get().map_or_default(|it| it.shards.timers())
     }
 
     /// Returns false while the copy of the routing table may be incomplete or outdated.

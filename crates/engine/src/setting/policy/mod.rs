@@ -239,7 +239,7 @@ impl Policy {
             PolicyForm::YesNo => "no".to_owned(),
             PolicyForm::Word(words) => {
                 let place = usize::try_from(value).unwrap_or(0).wrapping_sub(1);
-                words.get(place).map(|(word, _)| (*word).to_owned()).unwrap_or_default()
+                words.get(place).map_or_default(|(word, _)| (*word).to_owned())
             }
             _ => value.to_string(),
         }

@@ -140,9 +140,9 @@ impl Format for Updates {
     fn message(&self, _: &mut Vec<u8>, _: Tag, _: &Message<'_>) {}
 
     fn live(&self, out: &mut Vec<u8>, _: Tag, message: &LiveMessage<'_>, id: Option<MessageId>) {
-        let unique_id = id
-            .map(|id| crate::http::message::Id::new(id, courant::Lease::NONE).to_string())
-            .unwrap_or_default();
+        let unique_id = id.map_or_default(|id| {
+            crate::http::message::Id::new(id, courant::Lease::NONE).to_string()
+        });
         let text = String::from_utf8_lossy(message.payload);
         let is_json = message.properties.content_type == Some(JSON);
         let json = is_json.then(|| serde_json::from_str(&text).ok()).flatten();

@@ -50,7 +50,7 @@ pub(super) async fn declare(
 }
 
 fn settings(fields: Option<Struct>) -> Result<Settings, Problem> {
-    let settings = fields.map(to_object).unwrap_or_default();
+    let settings = fields.map_or_default(to_object);
     reject_exclusive(&settings)?;
     Ok(settings)
 }

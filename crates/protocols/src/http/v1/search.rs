@@ -93,7 +93,7 @@ async fn find_queues(caller: &Caller, wanted: &Listing) -> Result<Page<Queue>, P
     let session = caller.session().await?;
     let find = Find {
         search: wanted.search.as_deref().unwrap_or_default(),
-        sort: wanted.sort.map(SortBy::from).unwrap_or_default(),
+        sort: wanted.sort.map_or_default(SortBy::from),
         descending: wanted.descending,
         skip,
         count,

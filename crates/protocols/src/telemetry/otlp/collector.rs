@@ -89,7 +89,10 @@ impl Collector {
         if has_signal || endpoint.contains(['@', '?', '#']) {
             return Err(CollectorError::Endpoint);
         }
-        let tls = ClientConfig::builder();
+        let provider = std::sync::Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let tls =
+            ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let tls = tls.map_err(|error| CollectorError::Authorities(std::io::Error::other(error)))?;
         let tls = match uri.scheme_str() {
             Some("http") => tls.with_root_certificates(RootCertStore::empty()),
             Some("https") => trusting(tls, system_cas().map_err(CollectorError::Authorities)?),

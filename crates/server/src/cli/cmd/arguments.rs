@@ -95,7 +95,7 @@ pub(super) fn clarify(
 
 /// Returns the word for a value on the command line.
 pub(super) fn value_name(value: &impl ValueEnum) -> String {
-    value.to_possible_value().map(|it| it.get_name().to_owned()).unwrap_or_default()
+    value.to_possible_value().map_or_default(|it| it.get_name().to_owned())
 }
 
 /// How far a command line has been read.

@@ -59,7 +59,7 @@ impl Explain {
     /// Prints the broker's findings.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant explain").await?;
-        let target = self.destination.map(|it| it.target()).unwrap_or_default();
+        let target = self.destination.map_or_default(|it| it.target());
         let key = self.key.unwrap_or_default();
         let request = Request::Explain { target, message: self.message, key };
         let Answer::Findings { findings } = session.admin(request).await? else {

@@ -36,7 +36,7 @@ pub(super) fn in_help(root: Command) -> Command {
         let _ = writeln!(template, "\n{heading_style}{heading}:{heading_style:#}");
         for command in commands {
             let name = command.get_name();
-            let mut about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            let mut about = command.get_about().map_or_default(ToString::to_string);
             about.extend(command.get_visible_aliases().flat_map(|it| [" [alias: ", it, "]"]));
             let _ = writeln!(template, "  {name_style}{name:NAME_COLUMNS$}{name_style:#}{about}");
         }

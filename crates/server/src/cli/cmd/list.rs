@@ -180,7 +180,7 @@ impl List {
             }
             print(&text)?;
         }
-        print(&columns.as_ref().map(Columns::footer).unwrap_or_default())?;
+        print(&columns.as_ref().map_or_default(Columns::footer))?;
         anyhow::ensure!(pages.missing_shards.is_empty(), session.incomplete(&pages.missing_shards));
         if is_empty && self.of.is_none() {
             session.warn_if_restricted(&self.endpoint).await;

@@ -41,7 +41,7 @@ fn is_connection(arg: &Arg) -> bool {
 }
 
 fn about(command: &Command) -> String {
-    prose(&command.get_about().map(ToString::to_string).unwrap_or_default())
+    prose(&command.get_about().map_or_default(ToString::to_string))
 }
 
 /// Appends a command and its subcommands. `notes` has the notes so far with their commands,
@@ -67,7 +67,7 @@ fn section(page: &mut String, command: &Command, parent: &str, notes: &mut Vec<(
         options(page, command.get_arguments().filter(is_listed));
     }
     let note = command.get_after_long_help().or(command.get_after_help());
-    let note = note.map(ToString::to_string).unwrap_or_default().replace(COMMON_EXIT_CODES, "");
+    let note = note.map_or_default(ToString::to_string).replace(COMMON_EXIT_CODES, "");
     match notes.iter().find(|(known, _)| *known == note) {
         Some((_, first)) if first.split(' ').nth(1) == name.split(' ').nth(1) => {}
         Some((_, first)) => {
@@ -119,7 +119,7 @@ fn syntax(arg: &Arg) -> String {
 }
 
 fn description(arg: &Arg) -> String {
-    let help = prose(&arg.get_help().map(ToString::to_string).unwrap_or_default());
+    let help = prose(&arg.get_help().map_or_default(ToString::to_string));
     let mut text = format!("{}.", help.trim_end_matches('.'));
     let mut add = |label: &str, values: Vec<String>| {
         if !values.is_empty() {

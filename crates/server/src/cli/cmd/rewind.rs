@@ -149,7 +149,7 @@ impl Rewind {
         let (name, to) = (self.of.name(), self.to.map(moment_text));
         if !self.common.json {
             let messages = plural(count, "message", "messages");
-            let since = to.map(|to| format!(" published since {to}")).unwrap_or_default();
+            let since = to.map_or_default(|to| format!(" published since {to}"));
             let verb = if self.dry_run { "would redeliver" } else { "redelivering" };
             return print(&format!("{verb} {messages}{since} from {name}\n"));
         }

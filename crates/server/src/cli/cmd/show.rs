@@ -131,8 +131,7 @@ impl Shown {
                 return (heading(key), text);
             };
             let name = item.shown(source).or_else(|| item.shown(SOURCES[1])).unwrap_or_default();
-            let declared =
-                item.shown(setting).map(|it| format!(", declared as {it}")).unwrap_or_default();
+            let declared = item.shown(setting).map_or_default(|it| format!(", declared as {it}"));
             let source = source.replace('_', " ");
             (setting.to_owned(), format!("{text} (from {source} {name}{declared})"))
         };

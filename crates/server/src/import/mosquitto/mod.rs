@@ -75,7 +75,7 @@ pub(crate) fn import(
     for (key, value) in &source.session_limits {
         let _ = writeln!(text, "{key} = {value}");
     }
-    let anonymous = people.anonymous().map(|user| networks.keys(user)).unwrap_or_default();
+    let anonymous = people.anonymous().map_or_default(|user| networks.keys(user));
     selection.write(people.has_users(), &anonymous, &mut text, &mut report);
     // A user without credentials is valid only if a listener names it.
     if !text.contains(&anonymous) {

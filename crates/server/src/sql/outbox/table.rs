@@ -211,7 +211,7 @@ impl Table {
             Some(key) => (key.0, "was published, but DELETE did not remove it"),
             None => (self.unmarked.first()?.0, "was rejected, but UPDATE did not set its error"),
         };
-        let cause = self.row_error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
+        let cause = self.row_error.as_ref().map_or_default(|error| format!(": {error}"));
         Some(format!(
             "row {id} {problem}{cause}. Look for an open transaction that locks it, and check the \
              table's triggers, foreign keys and row security policies"

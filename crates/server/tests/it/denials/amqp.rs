@@ -56,7 +56,7 @@ fn publish(client: &mut Amqp, words: &[&str]) {
 
 fn send(client: &mut Amqp, method: &str, words: &[&str]) -> anyhow::Result<Said> {
     let arguments = |table: &mut TableWriter<'_>| {
-        for pair in words[1..].chunks_exact(2) {
+        for pair in words[1..].as_chunks::<2>().0 {
             table.add(pair[0], Field::Text(pair[1].as_bytes()));
         }
     };

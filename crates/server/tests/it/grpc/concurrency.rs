@@ -84,7 +84,7 @@ fn gzip_requests_are_decompressed_within_their_limit() {
         call.end()
     };
     call("Publish", &packed).is(OK, "");
-    assert!(texts(&claim(&client, "q", 1)) == [&payload]);
+    assert_eq!(texts(&claim(&client, "q", 1)), [&payload]);
     call("Stats", &packed).is(RESOURCE_EXHAUSTED, "MESSAGE_TOO_LARGE");
     assert_eq!(call("Publish", &packed[..100]).code, INVALID_ARGUMENT);
 }

@@ -82,7 +82,7 @@ fn keys_are_fetched_through_a_proxy() {
         (&wrong, "127.0.0.0/8", Some(&url), "ok", true),
         (&url, "", Some(&wrong), "login-unavailable", false),
     ] {
-        let key = key.map(|it| format!("proxy_url = '{it}'")).unwrap_or_default();
+        let key = key.map_or_default(|it| format!("proxy_url = '{it}'"));
         let entry = provider.entry(&format!("ca_file = '{}'\n{key}", provider.path("ca.crt")));
         let site = Site::launched(&configuration(&entry), |it| {
             it.with("HTTPS_PROXY", variable).with("NO_PROXY", &no_proxy)

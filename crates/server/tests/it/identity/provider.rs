@@ -110,7 +110,13 @@ impl Provider {
         let pem = certificate("provider");
         let chain = vec![CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()];
         let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).unwrap();
-        let tls = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key);
+        let tls = ServerConfig::builder_with_provider(
+            rustls::crypto::aws_lc_rs::default_provider().into(),
+        )
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(chain, key);
         let this = Self::listen(Some(Arc::new(tls.unwrap())));
         std::fs::write(this.path("ca.crt"), pem).unwrap();
         this

@@ -37,7 +37,7 @@ type Polled<T> = Poll<io::Result<T>>;
 
 impl AsyncWrite for Recorder<'_> {
     fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Polled<usize> {
-        Poll::Ready(io::Write::write(&mut self.0, bytes))
+        Poll::Ready(io::Write::write(&mut *self.0, bytes))
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Polled<()> {

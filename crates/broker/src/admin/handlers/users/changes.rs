@@ -36,7 +36,7 @@ fn invalid(error: impl std::fmt::Display) -> Refused {
 
 /// Adds the line of an imported user to its error.
 fn at_line(user: &NewUser, error: &Refused) -> Refused {
-    let line = user.line.map(|it| format!("line {it}: ")).unwrap_or_default();
+    let line = user.line.map_or_default(|it| format!("line {it}: "));
     Refused::new(error.refusal, line + &error.sentence)
 }
 

@@ -134,12 +134,11 @@ fn audited(
     let mut record: UserRecord = serde_json::from_str(json).unwrap_or_default();
     record.extract_revoked();
     let new = facts(name, &record);
-    let old =
-        directory.stored.users.get(name).map(|it| facts(name, &it.record)).unwrap_or_default();
+    let old = directory.stored.users.get(name).map_or_default(|it| facts(name, &it.record));
     let removed = old.difference(&new).map(|(_, action, object, _)| (*action, object.clone()));
     let added = new.difference(&old).map(|(action, _, object, _)| (*action, object.clone()));
     let is_token = matches!(request, Request::CreateToken(_) | Request::DeleteToken { .. });
-    Some(change).filter(|_| !is_token).into_iter().chain(removed).chain(added).collect()
+    (!is_token).then_some(change).into_iter().chain(removed).chain(added).collect()
 }
 
 /// The actions that add and remove a property of a user, its object, and its hash if it has one.

@@ -42,7 +42,7 @@ fn channel_name(connection: &str, number: u16) -> String {
 }
 
 fn peer_host(report: &SessionReport) -> String {
-    report.client.source.map(|source| source.to_string()).unwrap_or_default()
+    report.client.source.map_or_default(|source| source.to_string())
 }
 
 /// Returns 0 if the port is unknown, because typed clients require a number.
@@ -324,7 +324,7 @@ fn render_consumer(
             "connection_name": connection_name,
             "node": members.own(),
             "user": connection.map_or("", |it| it.listed.user.as_str()),
-            "peer_host": connection.map(peer_host).unwrap_or_default(),
+            "peer_host": connection.map_or_default(peer_host),
             "peer_port": port.unwrap_or(0),
         },
     });

@@ -18,7 +18,7 @@ pub(super) fn encode(fields: &Fields) -> Result<Vec<u8>, Problem> {
     let basic = Basic {
         content_type: text("content_type")?,
         content_encoding: text("content_encoding")?,
-        headers: Some(headers.table()?).filter(|_| fields.0.contains_key("headers")),
+        headers: fields.0.contains_key("headers").then_some(headers.table()?),
         delivery_mode: fields.integer("delivery_mode")?,
         priority: fields.integer("priority")?,
         correlation_id: text("correlation_id")?.map(str::as_bytes),

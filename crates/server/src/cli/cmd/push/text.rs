@@ -35,7 +35,7 @@ pub(super) fn list(pushes: &[Push]) -> String {
             source(push),
             if push.from.is_some() { delivered.to_string() } else { String::new() },
             requests.saturating_sub(delivered).to_string(),
-            push.responses.first().map(result).unwrap_or_default(),
+            push.responses.first().map_or_default(result),
             push.owner.clone().unwrap_or_default(),
             push.url.clone(),
         ]

@@ -170,7 +170,7 @@ fn give_owner(data: &Path, path: &Path) {
 }
 
 fn next_step(data: &Path, stored: &Shards, config: Option<&Path>) -> String {
-    let option = config.map(|it| format!(" --config {}", shell::path(it))).unwrap_or_default();
+    let option = config.map_or_default(|it| format!(" --config {}", shell::path(it)));
     let config = config.map(|it| format!("the restored configuration is {}\n", it.display()));
     let step = match stored.lack() {
         Some(lack) => format!("{lack}. Add the others before you start a cluster from it"),

@@ -100,7 +100,7 @@ impl View {
                 items.iter().filter(|it| it.fields().next().is_some_and(|it| it.key == key));
             items.map(value).collect()
         };
-        let mut object = items.first().map(value).unwrap_or_default();
+        let mut object = items.first().map_or_default(value);
         object["problems"] = json!(self.overview.problems);
         object["stuck"] = starting_with("stuck");
         object["queues_shown"] = starting_with("queue");
@@ -196,7 +196,7 @@ fn value(item: &Item) -> Value {
 
 fn row(queue: &QueueSample, now: Duration) -> [String; 7] {
     let QueueSample { name, ready, open, bytes, rates, .. } = queue;
-    let oldest = queue.oldest.map(|since| age(since, now)).unwrap_or_default();
+    let oldest = queue.oldest.map_or_default(|since| age(since, now));
     let [published, delivered] = [rates.published, rates.delivered].map(|it| format!("{it:.1}"));
     [name.clone(), ready.to_string(), open.to_string(), size(*bytes), oldest, published, delivered]
 }

@@ -171,7 +171,7 @@ impl Push {
         let form = differing(self.message_headers.as_deref(), &old);
         new.message_headers = form.map(|it| it.unwrap_or(SEPARATE).to_owned());
         new.paused = differing(self.is_paused, &now.is_some_and(|it| it.is_paused));
-        let names = now.map(Self::header_names).unwrap_or_default();
+        let names = now.map_or_default(Self::header_names);
         let is_moved = new.url.is_some() && !names.is_empty();
         match &self.headers {
             Some(headers) if is_moved || self.header_names() != names => {
