@@ -6,7 +6,6 @@
 import { execFile } from "node:child_process";
 import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
-import { fileURLToPath } from "node:url";
 import { parseArgs, promisify } from "node:util";
 import { startBroker } from "../src/testing.js";
 import type { Result } from "./run.js";
@@ -30,7 +29,7 @@ async function measure(client: string): Promise<Result> {
   const amqp = `127.0.0.1:${await freePort()}`;
   const broker = await startBroker({ args: ["--amqp", amqp] });
   try {
-    const script = fileURLToPath(new URL("run.js", import.meta.url));
+    const script = `${import.meta.dirname}/run.js`;
     const url = client === "amqplib" ? `amqp://${amqp}` : broker.url;
     const args = [script, client, url, values.messages];
     return JSON.parse((await promisify(execFile)(process.execPath, args)).stdout);

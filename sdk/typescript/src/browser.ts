@@ -19,7 +19,6 @@ const browser: Platform = {
   defer: (task) => queueMicrotask(task),
   nextTurn: (task) => setTimeout(task),
   withScope: ({ outputs }, run) => outputs.during(run),
-  endScope() {},
   currentScope: () => undefined,
   onExit: () => () => {},
 };

@@ -1,6 +1,5 @@
 /** The entry point for Node.js, which connects over TCP or TLS. */
 
-import { setMaxListeners } from "node:events";
 import { readFile } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -74,8 +73,6 @@ export function shutdownSignal(): AbortSignal {
     shutdown?.abort();
   };
   process.on("SIGTERM", abort).on("SIGINT", abort);
-  // Each worker adds a listener, and Node.js warns about more than ten.
-  setMaxListeners(0, shutdown.signal);
   return shutdown.signal;
 }
 

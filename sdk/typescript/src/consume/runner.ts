@@ -240,9 +240,7 @@ export class Runner<T> {
 
   /** Ends the scope of a handler that has returned or thrown. */
   #leave(job: Job<T>): Job<T> {
-    const { outputs } = job.lease;
-    if (!outputs.hasReturned) this.#context.platform.endScope();
-    outputs.hasReturned = true;
+    job.lease.outputs.hasReturned = true;
     return job;
   }
 

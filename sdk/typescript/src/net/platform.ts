@@ -36,8 +36,6 @@ export interface Platform {
   nextTurn(task: () => void): void;
   /** Makes a scope current for a function and everything that it awaits. */
   withScope<T>(scope: Scope, run: () => T): T;
-  /** Follows each `withScope`, once its handler has ended. */
-  endScope(): void;
   currentScope(): Scope | undefined;
   /** Runs `task` when the process exits. Returns a function that cancels this. */
   onExit(task: () => void): () => void;

@@ -7,7 +7,7 @@ const MESSAGE_MAX = 1024 * 1024;
 
 export function dialWebSocket(endpoint: Endpoint, events: TransportEvents): Transport {
   if (typeof WebSocket === "undefined") {
-    throw new ConfigError("this runtime has no WebSocket: use a courant:// URL, or Node.js 22");
+    throw new ConfigError("this runtime has no WebSocket: use a courant:// URL");
   }
   const url = `${endpoint.secure ? "wss" : "ws"}://${endpoint.address}${endpoint.path}`;
   const socket = new WebSocket(url, "courant");

@@ -3,11 +3,7 @@ import type { Platform, Scope } from "../net/platform.js";
 import { dialWebSocket } from "../net/websocket.js";
 import { TcpTransport } from "./tcp.js";
 
-/** Before Node.js 24, this slows down every promise, so it is enabled only while handlers run. */
 const scopes = new AsyncLocalStorage<Scope>();
-let handlers = 0;
-/** A trace also continues in the callbacks that outlive its handler. */
-let isTraced = false;
 
 /** They share one listener, because Node.js warns about more than ten. */
 const exitTasks = new Set<() => void>();
@@ -23,14 +19,7 @@ export const node: Platform = {
   },
   defer: (task) => setImmediate(task),
   nextTurn: (task) => setImmediate(task),
-  withScope(scope, run) {
-    handlers += 1;
-    isTraced ||= scope.trace !== undefined;
-    return scopes.run(scope, run);
-  },
-  endScope() {
-    if (--handlers === 0 && !isTraced) scopes.disable();
-  },
+  withScope: (scope, run) => scopes.run(scope, run),
   currentScope: () => scopes.getStore(),
   onExit(task) {
     if (exitTasks.size === 0) process.on("exit", runExitTasks);
