@@ -27,12 +27,12 @@ const PYTHON: &[&str] = &[
     "ruff==0.14.0",
 ];
 const NODE: &[&str] = &[
-    "amqplib@0.10.9",
-    "mqtt@5.17.0",
-    "oauth2-mock-server@8.2.3",
-    "@types/amqplib@0.10.7",
-    "@types/node@20.19.0",
-    "typescript@5.9.2",
+    "amqplib@2.4.6",
+    "mqtt@5.18.1",
+    "oauth2-mock-server@9.4.0",
+    "@types/amqplib@2.2.1",
+    "@types/node@26.6.13",
+    "typescript@7.1.2",
 ];
 /// Ansible has an environment of its own, because it takes long to install.
 const ANSIBLE: &[&str] = &["ansible==12.3.0", "requests==2.34.2", "pika==1.3.2"];
