@@ -10,7 +10,7 @@ from typing import Any
 from .process import DEADLINE, CheckError, clean_environment, kill, shell, spawn
 from .sdks import ROOT
 
-PACKAGE = "oauth2-mock-server@8.2.3"
+PACKAGE = "oauth2-mock-server@9.4.0"
 
 
 class Provider:

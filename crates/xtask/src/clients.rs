@@ -30,7 +30,6 @@ const NODE: &[&str] = &[
     "amqplib@2.4.6",
     "mqtt@5.18.1",
     "oauth2-mock-server@9.4.0",
-    "@types/amqplib@2.2.1",
     "@types/node@26.6.13",
     "typescript@7.1.2",
 ];
