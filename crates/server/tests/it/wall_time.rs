@@ -201,6 +201,8 @@ fn a_schedule_reports_that_it_waits_after_a_small_step_back() {
     broker.done(&format!("health --addr {}", broker.address()));
     broker.done("schedule pause s");
     broker.done("schedule resume s");
+    // The scheduler has to read the change before the clock jumps, which can take it a second.
+    std::thread::sleep(Duration::from_millis(1500));
     broker.set_clock(BEGIN + HOUR);
     assert_runs(&broker, &[BEGIN + HOUR, BEGIN + HOUR]);
 }
