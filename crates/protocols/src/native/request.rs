@@ -58,7 +58,8 @@ pub(super) fn of(command: &Command<'_>) -> Result<Option<Request>, Refused> {
         }
         Command::Move { source, target: to, .. } => {
             let is_exchange = to.is_some_and(|it| it.kind == DestinationKind::Exchange);
-            let key = is_exchange.then_some(key()?).unwrap_or_default();
+            let key = key()?;
+            let key = if is_exchange { key } else { String::new() };
             let (queue, to) = (queue(source)?, to.as_ref().map(target).transpose()?);
             Request::Move { queue, ids: ids(options), to, key }
         }
