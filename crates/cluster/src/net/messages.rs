@@ -180,6 +180,9 @@ pub(crate) struct Hello {
     /// Whether it is shutting down, and has closed the connections of its clients.
     #[prost(bool, tag = "37")]
     pub(crate) is_drained: bool,
+    /// The newest storage format that it knows all members to support, or 0.
+    #[prost(uint32, tag = "38")]
+    pub(crate) common_format: u32,
 }
 
 impl Hello {

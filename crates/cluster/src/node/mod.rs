@@ -32,6 +32,7 @@ mod bootstrap;
 mod core;
 mod drain;
 mod fitness;
+mod formats;
 mod forward;
 mod growth;
 mod leader;

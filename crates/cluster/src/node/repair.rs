@@ -5,7 +5,7 @@ use super::member::{Health, Member};
 use crate::error::ClusterError;
 use crate::files::copy::Incoming;
 use crate::net::channel::Client;
-use crate::net::messages::{Hello, Method, Number, Piece};
+use crate::net::messages::{Method, Number, Piece};
 use crate::net::server::Responses;
 use courant::cluster::{Missing, Peers};
 use courant::tasks::{self, blocking};
@@ -185,44 +185,8 @@ impl Peers for Others {
         self.shards
     }
 
-    /// A replica can move to any node, so this checks the members of shard 0.
     fn check_format(&self, format: u32) -> Result<(), String> {
         let core = self.core.upgrade().ok_or("this node is stopping. Try again")?;
-        let member = core.member(0).ok_or("this node is not a member. Try another node")?;
-        let (membership, peers) = (member.membership(), core.peers.all());
-        let mut others = membership.nodes().filter(|(id, _)| **id != member.id);
-        others.try_for_each(|(_, node)| {
-            let hello = peers.get(&node.addr).and_then(|peer| peer.hello.as_deref());
-            supports(&node.addr, hello, format)
-        })
-    }
-}
-
-/// Checks that a member, which may be offline by now, has reported support for a storage format.
-fn supports(address: &str, hello: Option<&Hello>, format: u32) -> Result<(), String> {
-    match hello {
-        Some(hello) if hello.format >= format => Ok(()),
-        Some(hello) => Err(format!(
-            "it needs storage format {format}, but {address} runs version {}, which supports only \
-             format {}. Upgrade that node first",
-            hello.version, hello.format
-        )),
-        None => Err(format!(
-            "it needs storage format {format} on all nodes, but {address} has not reported its \
-             version. Start that node, or remove it from the cluster"
-        )),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_older_or_unknown_member_blocks_a_new_format() {
-        let hello = Hello { format: 8, ..Hello::default() };
-        assert_eq!(supports("a:1", Some(&hello), 8), Ok(()));
-        assert!(supports("a:1", Some(&hello), 9).is_err_and(|why| why.contains("Upgrade")));
-        assert!(supports("a:1", None, 9).is_err_and(|why| why.contains("a:1 has not reported")));
+        super::formats::check(&core, format)
     }
 }

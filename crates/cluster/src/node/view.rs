@@ -2,7 +2,7 @@
 
 use super::core::Core;
 use super::member::Member;
-use super::{fitness, members, reach};
+use super::{fitness, formats, members, reach};
 use crate::net::messages::{Hello, Leading, Report, Seat};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -63,6 +63,7 @@ pub(super) fn hello(core: &Core) -> Hello {
         reached: reach::reached(core),
         cut_off: core.peers.cut_off(),
         is_drained: core.condition.is_drained.load(Ordering::Relaxed),
+        common_format: formats::common(core),
     }
 }
 
