@@ -73,7 +73,7 @@ impl Home {
             return Ok(true);
         }
         let mut status = self.streams[0].status.subscribe();
-        let within = self.partition.shards.timers().election();
+        let within = self.partition.shards.timers().leader_wait();
         let found = timeout(within, status.wait_for(|it| *it != Status::Waiting)).await;
         found
             .map(drop)

@@ -37,7 +37,7 @@ impl Timers {
     }
 
     /// How long a new client waits for a shard to elect a leader.
-    pub fn election(self) -> Duration {
+    pub fn leader_wait(self) -> Duration {
         5 * self.0
     }
 

@@ -6,7 +6,7 @@ use super::local::{ShardSession, page_loaded};
 use crate::limits::SHARD;
 use crate::stats::Stats;
 use courant_engine::queue::chunks::Position;
-use courant_engine::{Handle, Lease, MessageId, Operation, Refusal, Verdict};
+use courant_engine::{Lease, MessageId, Operation, Refusal, Verdict};
 use courant_storage::Urgency;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -100,10 +100,8 @@ impl Call for SettleIn<'_> {
             let current = |lease: Option<Lease>| lease.map(|it| engine.current_lease(it));
             there.map(|(index, (id, lease))| (index, (id.seq, current(*lease)))).collect()
         };
-        shard.lock().engine.queue_of(session.id, Operation::Consume, queue)?;
-        let handles =
-            left.iter().filter_map(|(_, (seq, it))| Some(Handle { seq: *seq, lease: (*it)? }));
-        session.tell_holders(handles, verdict);
+        let id = shard.lock().engine.queue_of(session.id, Operation::Consume, queue)?;
+        session.tell_holders(id, left.iter().map(|it| it.1), verdict);
         loop {
             let loaded = shard.loaded.notified();
             let wanted: Vec<_> = left.iter().map(|(_, message)| *message).collect();

@@ -28,7 +28,7 @@ const IDS_USED_UP: &str =
 
 /// Returns the longest wait for the result of a request.
 fn request_timeout(core: &Core) -> Duration {
-    core.timers().patience() + core.timers().election()
+    core.timers().patience() + core.timers().leader_wait()
 }
 
 /// Returns the member with this address or ID.
@@ -60,7 +60,7 @@ where
     }
     let start = clock::now();
     while start.elapsed() < request_timeout(core) {
-        let done = timeout(core.timers().election(), step()).await;
+        let done = timeout(core.timers().leader_wait(), step()).await;
         watch::greet_members(core, member).await;
         match done {
             Ok(Ok(true)) => return Ok(()),
@@ -150,7 +150,7 @@ pub(super) async fn add_shards(core: &Arc<Core>, count: u16) -> Result<(), Refus
         }
     };
     let mut added = std::pin::pin!(added);
-    while timeout(core.timers().election(), added.as_mut()).await.is_err() {
+    while timeout(core.timers().leader_wait(), added.as_mut()).await.is_err() {
         if !may_wait() {
             let is_slow = start.elapsed() >= GROWTH_TIMEOUT;
             return Err(conflict(if is_slow { STILL_GROWING } else { growth::UNFINISHED }));

@@ -80,7 +80,7 @@ async fn take(core: &Arc<Core>, step: &Step) -> bool {
             Action::Lead(id) => members::ask_leader(core, shard, Method::Lead, id).await,
         }
     };
-    let result = timeout(core.timers().election(), request).await;
+    let result = timeout(core.timers().leader_wait(), request).await;
     tracing::debug!(?step, ?result, "took a step toward a balanced placement");
     // The next plan must not rely on reports from before the step.
     let wait = async {
@@ -89,7 +89,8 @@ async fn take(core: &Arc<Core>, step: &Step) -> bool {
             sleep(POLL / 4).await;
         }
     };
-    timeout(core.timers().election(), wait).await.is_ok() || !matches!(step.action, Action::Lead(_))
+    timeout(core.timers().leader_wait(), wait).await.is_ok()
+        || !matches!(step.action, Action::Lead(_))
 }
 
 /// Returns true if the reports show the result of a step.

@@ -9,7 +9,7 @@ use crate::net::server::Responses;
 use bytes::Bytes;
 use courant::cluster::{Boxed, Carrier, Layout, Origin, Partition, Route, Shards, Timers, Tunnel};
 use courant::tasks;
-use courant::{Broker, Refusal, Refused};
+use courant::{Refusal, Refused};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use std::sync::atomic::Ordering;
@@ -26,13 +26,6 @@ const GRACE: Duration = Duration::from_millis(500);
 /// The chunks that wait in each direction.
 const CHUNKS: usize = 4;
 
-/// The leader of a shard.
-enum Found {
-    Local(u16, Broker),
-    /// A connection to another node, or the stream of this node's home.
-    Connected(Tunnel),
-}
-
 /// The party that needs a leader.
 #[derive(Clone, Copy)]
 enum Seeker<'a> {
@@ -47,10 +40,7 @@ pub(super) async fn connect(
     shard: Option<u16>,
     origin: &Origin,
 ) -> Result<Route, Refused> {
-    Ok(match find(core, shard, Seeker::Client(origin)).await? {
-        Found::Local(shard, _) => Route::Local(shard),
-        Found::Connected(tunnel) => Route::Remote(tunnel),
-    })
+    find(core, shard, Seeker::Client(origin)).await
 }
 
 /// Returns the way to the leaders, for the broker of a shard or else for this node itself.
@@ -64,7 +54,7 @@ pub(super) fn partition(core: &Arc<Core>, shard: Option<u16>) -> Partition {
 
 /// Returns the layout. A node that has just started waits for it as for a leader.
 pub(super) async fn layout(core: &Core) -> Result<Arc<Layout>, Refused> {
-    let known = timeout(core.timers().election(), core.layout.wait_for(0)).await;
+    let known = timeout(core.timers().leader_wait(), core.layout.wait_for(0)).await;
     known.map(|()| core.layout.get()).map_err(|_| status::no_leader(core, 0))
 }
 
@@ -104,15 +94,16 @@ impl Shards for Links {
 impl Links {
     async fn open(&self, shard: u16, seeker: Seeker<'_>) -> Result<Tunnel, Refused> {
         let core = self.0.upgrade().ok_or_else(|| Refused::about(Refusal::NoLeader, ""))?;
-        Ok(match find(&core, Some(shard), seeker).await? {
-            Found::Local(_, broker) => broker.accept_link(),
-            Found::Connected(tunnel) => tunnel,
-        })
+        match find(&core, Some(shard), seeker).await? {
+            Route::Remote(tunnel) => Ok(tunnel),
+            // Only a client is served without a tunnel.
+            Route::Local(_) => Err(Refusal::NoLeader.into()),
+        }
     }
 }
 
 /// Waits for the leader of a shard, or of any shard.
-async fn find(core: &Arc<Core>, wanted: Option<u16>, seeker: Seeker<'_>) -> Result<Found, Refused> {
+async fn find(core: &Arc<Core>, wanted: Option<u16>, seeker: Seeker<'_>) -> Result<Route, Refused> {
     if wanted.is_some_and(|shard| !core.shards().contains(&shard)) {
         return Err(Refused::about(Refusal::NoLeader, ""));
     }
@@ -130,7 +121,7 @@ async fn find(core: &Arc<Core>, wanted: Option<u16>, seeker: Seeker<'_>) -> Resu
             if let Some(leader) = leader.filter(|id| Some(*id) != own) {
                 tokio::select! {
                     opened = open(core, shard, leader, seeker) => match opened {
-                        Ok(tunnel) => return Some(Found::Connected(tunnel)),
+                        Ok(tunnel) => return Some(Route::Remote(tunnel)),
                         Err(status) if status.code() == Code::NotFound => {
                             let sentence = status.message().to_owned();
                             failure = Some(Refused { refusal: Refusal::NoLeader, sentence });
@@ -147,7 +138,7 @@ async fn find(core: &Arc<Core>, wanted: Option<u16>, seeker: Seeker<'_>) -> Resu
                     _ = leaders.changed() => continue,
                 }
             }
-            if start.elapsed() >= core.timers().election() && !is_leading {
+            if start.elapsed() >= core.timers().leader_wait() && !is_leading {
                 return None;
             }
             if own.is_none() && core.is_sharded() {
@@ -163,11 +154,13 @@ async fn find(core: &Arc<Core>, wanted: Option<u16>, seeker: Seeker<'_>) -> Resu
 }
 
 /// Returns the leader if it is this member.
-fn find_local(member: &Member, seeker: Seeker<'_>) -> Option<Found> {
-    if matches!(seeker, Seeker::Home) {
-        return member.role.homes.borrow().as_ref().map(|it| Found::Connected(it.accept()));
+fn find_local(member: &Member, seeker: Seeker<'_>) -> Option<Route> {
+    let homes = member.role.homes.borrow().clone()?;
+    match seeker {
+        Seeker::Home => Some(Route::Remote(homes.accept())),
+        Seeker::Link => Some(Route::Remote(homes.accept_link())),
+        Seeker::Client(_) => member.is_serving().then_some(Route::Local(member.shard)),
     }
-    member.role.serving.borrow().clone().map(|broker| Found::Local(member.shard, broker))
 }
 
 /// Takes the shards that this node leads in turn, or else those that have a leader.
@@ -293,11 +286,9 @@ pub(super) async fn accept_link(
     method: Method,
     requests: Streaming<Forwarded>,
 ) -> Result<Responses<Forwarded>, Status> {
-    let tunnel = if method == Method::Home {
-        once_leading(member, &member.role.homes).await.map(|homes| homes.accept())
-    } else {
-        once_leading(member, &member.role.serving).await.map(|broker| broker.accept_link())
-    };
+    let homes = once_leading(member, &member.role.homes).await;
+    let tunnel =
+        homes.map(|it| if method == Method::Home { it.accept() } else { it.accept_link() });
     serve(tunnel, requests, Arc::default())
 }
 

@@ -84,7 +84,7 @@ pub(super) async fn fresh_reports(core: &Core) -> Result<Vec<Hello>, String> {
     let membership = core.member(0).ok_or("this node is not a member")?.membership();
     let greetings = membership.nodes().map(|(_, node)| async {
         let client = core.channels.to(&node.addr, Target::default());
-        let hello = timeout(core.timers().election(), client.call(Method::Hello, ())).await;
+        let hello = timeout(core.timers().leader_wait(), client.call(Method::Hello, ())).await;
         hello.ok().and_then(Result::ok).ok_or_else(|| format!("{} did not respond", node.addr))
     });
     try_join_all(greetings).await

@@ -139,7 +139,7 @@ async fn change(
     member: &Member,
     change: ChangeMembers<u64, BasicNode>,
 ) -> Result<u64, Status> {
-    match timeout(core.timers().election(), member.raft.change_membership(change, false)).await {
+    match timeout(core.timers().leader_wait(), member.raft.change_membership(change, false)).await {
         Ok(Ok(done)) => Ok(done.log_id.index),
         _ => Err(Status::unavailable("the leader cannot change the members at the moment")),
     }
@@ -160,7 +160,8 @@ pub(super) async fn add(core: &Core, join: Join) -> Result<u64, Status> {
         return Err(Status::unavailable("the leader is starting"));
     }
     let client = core.channels.to(&address, Target::default());
-    let hello = timeout(core.timers().election(), client.call::<_, Hello>(Method::Hello, ())).await;
+    let hello =
+        timeout(core.timers().leader_wait(), client.call::<_, Hello>(Method::Hello, ())).await;
     let hello = hello.ok().and_then(Result::ok).unwrap_or_default().completed();
     if hello.report(member.shard).is_none_or(|report| report.node != node) {
         return Err(Status::unavailable(format!(

@@ -120,7 +120,12 @@ pub(super) fn unready(core: &Core) -> Option<String> {
             && without_leader(core, shard).0 == ClusterState::NoMajority
     };
     let needed: Vec<_> = core.used_shards().filter(|shard| !is_lost(*shard)).collect();
-    if let Some(shard) = needed.iter().find(|shard| serving_leader(core, **shard).is_none()) {
+    // A leader that waits for a silent node already accepts connections and publishes.
+    let has_leader = |shard| {
+        serving_leader(core, shard).is_some()
+            || is_resuming(core, shard) && without_leader(core, shard).0 == ClusterState::NoLeader
+    };
+    if let Some(shard) = needed.iter().find(|shard| !has_leader(**shard)) {
         return Some(without_leader(core, *shard).1);
     }
     let first = core.member(0);

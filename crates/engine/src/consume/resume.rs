@@ -203,6 +203,26 @@ impl Engine {
         self.volatile.restored_leases.get(&lease).copied().unwrap_or(lease)
     }
 
+    /// Completes the messages of a queue that are named without a lease, if they are unacked.
+    pub fn open_handles(
+        &self,
+        queue: QueueId,
+        messages: impl Iterator<Item = (u64, Option<Lease>)>,
+    ) -> Vec<Handle> {
+        let (mut handles, mut bare) = (Vec::new(), BTreeSet::new());
+        for (seq, lease) in messages {
+            match lease.filter(|it| *it != Lease::NONE) {
+                Some(lease) => handles.push(Handle { seq, lease }),
+                None => _ = bare.insert(seq),
+            }
+        }
+        if !bare.is_empty() {
+            let open = self.volatile.leases.of_queue(queue).filter(|it| bare.contains(&it.0));
+            handles.extend(open.map(|(seq, _, lease)| Handle { seq, lease }));
+        }
+        handles
+    }
+
     /// Returns the session that holds a delivery.
     pub fn session_holding(&self, handle: Handle) -> Option<SessionId> {
         let open = self.volatile.leases.get(handle.lease, handle.seq)?;

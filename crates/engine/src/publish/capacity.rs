@@ -88,6 +88,14 @@ impl Engine {
         if route.is_limited { self.find_limited_room(route, bytes, may_hold) } else { Ok(()) }
     }
 
+    /// Returns true if a message would exceed the limit of a queue that has consumers.
+    pub fn overflows_consumed_queue(&self, route: &Route, (size, body): (u32, u32)) -> bool {
+        route.queues().filter_map(|id| self.queues.get(id)).any(|queue| {
+            let size = if queue.policies.counts_bodies() { body } else { size };
+            queue.is_limited && !queue.consumers.all.is_empty() && queue.is_full(size)
+        })
+    }
+
     fn find_limited_room(
         &mut self,
         route: &Route,

@@ -29,7 +29,9 @@ impl Seeker {
     fn accept(self, member: &Member) -> Option<Tunnel> {
         member.node.process.enter(|| match self {
             Self::Home => member.homes.borrow().as_ref().map(courant::cluster::Homes::accept),
-            Self::Link => member.serving.borrow().as_ref().map(courant::Broker::accept_link),
+            Self::Link => {
+                member.homes.borrow().as_deref().map(courant::cluster::Homes::accept_link)
+            }
         })
     }
 }
@@ -55,7 +57,7 @@ impl Links {
                     }
                 }
                 let is_elected = leader.is_some_and(|it| self.has_term(it, shard));
-                if start.elapsed() >= timers.election() && !is_elected {
+                if start.elapsed() >= timers.leader_wait() && !is_elected {
                     return None;
                 }
                 let _ = timeout(RETRY, leaders.changed()).await;

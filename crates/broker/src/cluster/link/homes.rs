@@ -173,6 +173,7 @@ impl Homes {
             state.is_resuming = false;
         });
         self.shard().enter(Phase::Serving);
+        self.shard().tell_room();
         restored.accept();
     }
 
@@ -220,6 +221,11 @@ impl Homes {
             sleep(POLL).await;
         }
         Ok(())
+    }
+
+    /// Serves one link from another shard. Most of its calls wait until all homes have resumed.
+    pub fn accept_link(&self) -> Tunnel {
+        self.broker.accept_link()
     }
 
     /// Serves one connection from a home, and returns its end of it.

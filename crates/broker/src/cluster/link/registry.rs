@@ -9,6 +9,7 @@ use crate::session::Session;
 use crate::session::call::{Call, Repeat};
 use crate::session::local::ShardSession;
 use crate::session::router::consume_calls::{BeginDeliveries, Configure};
+use crate::sharding::topology::table::FetchRoutes;
 use courant_engine::Refusal;
 use serde::Deserialize;
 
@@ -31,7 +32,7 @@ pub(super) fn serve<'a>(
 
 /// Returns false for the calls that a new publisher needs, and that no other session can affect.
 pub(super) fn needs_all_homes(name: &str) -> bool {
-    ![Configure::NAME, BeginDeliveries::NAME].contains(&name)
+    ![Configure::NAME, BeginDeliveries::NAME, FetchRoutes::NAME].contains(&name)
 }
 
 macro_rules! registry {

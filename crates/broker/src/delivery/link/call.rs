@@ -79,7 +79,7 @@ impl Repeats {
         let attempt = std::mem::replace(&mut self.last, Instant::now());
         // An attempt that has timed out also fails with the error of a leader change.
         let patience = self.timers.patience();
-        attempt.elapsed() < patience && self.first.elapsed() < patience + self.timers.election()
+        attempt.elapsed() < patience && self.first.elapsed() < patience + self.timers.leader_wait()
     }
 }
 

@@ -58,6 +58,10 @@ impl ShardSession {
     ) -> Result<(Option<Box<PartialRoute>>, bool), NoRoom> {
         let Overflowing { known, route, sizes, may_hold, rule, .. } = *message;
         let engine = &mut state.engine;
+        // The consumers get nothing until all homes have resumed, which must not cost a message.
+        if state.is_resuming && may_hold && engine.overflows_consumed_queue(route, sizes) {
+            return Err(NoRoom::Held);
+        }
         if engine.find_room(route, sizes, false).is_ok() {
             return Ok((None, false));
         }

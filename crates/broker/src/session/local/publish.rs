@@ -88,6 +88,8 @@ pub(crate) struct PublishBuffers {
     pub(crate) first_ids: Vec<(usize, MessageId)>,
     /// Whether the caller requests the sync later, so that it also covers further records.
     pub(crate) defers_sync: bool,
+    /// Whether some shards have committed their parts of the last transaction, which then failed.
+    pub(crate) is_partly_committed: bool,
 }
 
 impl PublishBuffers {

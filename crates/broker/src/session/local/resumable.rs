@@ -148,11 +148,17 @@ impl ShardSession {
 
     /// Tells the homes that hold deliveries about a verdict from another session. The log shows the
     /// next leader every other verdict.
-    pub(crate) fn tell_holders(&self, handles: impl Iterator<Item = Handle>, verdict: Verdict) {
+    pub(crate) fn tell_holders(
+        &self,
+        queue: QueueId,
+        messages: impl Iterator<Item = (u64, Option<Lease>)>,
+        verdict: Verdict,
+    ) {
         if !matches!(verdict, Verdict::Extend(_) | Verdict::Snooze(_)) {
             return;
         }
         let state = self.shard.lock();
+        let handles = state.engine.open_handles(queue, messages).into_iter();
         let holder =
             |it: Handle| Some((state.outbox_of(state.engine.session_holding(it)?)?, it.seq));
         let holders: Vec<_> = handles.filter_map(holder).collect();

@@ -181,6 +181,7 @@ impl Router {
         split: Split,
     ) -> Result<(), TransactionError> {
         let rejected = |(place, refusal)| TransactionError { place, refusal };
+        self.local.buffers.is_partly_committed = false;
         if self.role.links().is_none_or(|links| links.publishes_locally) {
             return self.local.commit_here(batch, queue, verdicts, false).await;
         }
@@ -198,15 +199,24 @@ impl Router {
             }
             found => found.map_err(rejected)?,
         };
+        // The committing shard must not count a message that others deliver as unroutable.
+        let live = live.without(shard);
+        let is_live = |way: &Way| live.iter().any(|it| way.shards.has(it));
+        let shared = |way: &Way| Way { shards: way.shards.with(shard), ..way.clone() };
+        let ways: Vec<_> =
+            ways.iter().map(|it| if is_live(it) { shared(it) } else { it.clone() }).collect();
+        let whole: Vec<_> = batch.iter().copied().zip(&ways).collect();
         self.commit_on(shard, &whole, (queue, verdicts), false).await?;
         // Live messages are at most once, so they need not be part of the commit.
-        for other in live.without(shard).iter() {
-            let outcomes = std::mem::take(&mut self.local.buffers.outcomes);
-            for message in whole.iter().filter(|(_, way)| way.shards.has(other)) {
-                let _ = self.commit_on(other, &[*message], (None, &[]), false).await;
+        let mut outcomes = std::mem::take(&mut self.local.buffers.outcomes);
+        for (message, outcome) in whole.iter().zip(outcomes.iter_mut().flatten()) {
+            for other in live.iter().filter(|it| message.1.shards.has(*it)) {
+                let sent = self.commit_on(other, &[*message], (None, &[]), false).await;
+                let there = sent.ok().and_then(|()| self.local.outcomes().first()?.ok());
+                outcome.is_unroutable &= there.is_none_or(|it| it.is_unroutable);
             }
-            self.local.buffers.outcomes = outcomes;
         }
+        self.local.buffers.outcomes = outcomes;
         Ok(())
     }
 

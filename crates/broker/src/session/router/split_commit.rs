@@ -28,6 +28,12 @@ impl Session {
     ) -> Result<(), TransactionError> {
         self.router.start_commit(batch, verdicts, Split::Amqp).await
     }
+
+    /// Returns true if the last transaction has failed after some shards had committed their parts.
+    #[doc(hidden)]
+    pub fn is_partly_committed(&self) -> bool {
+        self.local().buffers.is_partly_committed
+    }
 }
 
 /// The rules for a transaction that spans shards.
@@ -63,6 +69,7 @@ impl Router {
         for is_dry_run in [true, false] {
             for (shard, part) in &mut messages {
                 self.commit_messages(*shard, part, is_dry_run, &mut outcomes).await?;
+                self.local.buffers.is_partly_committed |= !is_dry_run && !part.is_empty();
             }
             let mut missing = (0..).zip(&outcomes).filter(|_| split == Split::Native);
             let placed: BTreeSet<_> = messages.values().flatten().map(|it| it.0).collect();
@@ -73,6 +80,7 @@ impl Router {
                 let done = self.commit_on(*shard, &[], (queue, part), is_dry_run).await;
                 let place = |it: usize| places.get(it).copied().unwrap_or(batch.len());
                 done.map_err(|it| TransactionError { place: place(it.place), ..it })?;
+                self.local.buffers.is_partly_committed |= !is_dry_run;
             }
         }
         for ((message, way), outcome) in batch.iter().zip(ways).zip(&outcomes) {
@@ -81,6 +89,7 @@ impl Router {
             }
         }
         self.local.buffers.outcomes = outcomes;
+        self.local.buffers.is_partly_committed = false;
         Ok(())
     }
 

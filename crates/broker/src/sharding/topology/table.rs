@@ -121,7 +121,7 @@ fn stopped_shards(partition: &Partition, led: &mut [Instant]) -> ShardSet {
         led[usize::from(shard)] = Instant::now();
     }
     let timers = partition.shards.timers();
-    let limit = timers.election() + timers.patience();
+    let limit = timers.leader_wait() + timers.patience();
     let is_stopped = |it: &u16| led[usize::from(*it)].elapsed() >= limit;
     partition.others().iter().filter(is_stopped).collect()
 }

@@ -97,7 +97,7 @@ pub(crate) async fn transact(
     });
     let verdicts = verdicts.collect::<Result<Vec<_>, Problem>>()?;
     let mut committed = attempt(session, source, batch, &verdicts).await;
-    let mut queued = Vec::new();
+    let (mut queued, is_partial) = (Vec::new(), session.is_partly_committed());
     if committed.is_err_and(|it| !matches!(it.refusal, Refusal::NotAllowed | Refusal::CrossShard)) {
         let ids: Vec<_> = ack.iter().chain(reject).map(|id| id.parts().0).collect();
         if source.is_some() {
@@ -109,7 +109,7 @@ pub(crate) async fn transact(
         {
             return Ok(messages);
         }
-        if committed.is_err_and(|error| error.refusal == Refusal::NotOpen) {
+        if committed.is_err_and(|it| it.refusal == Refusal::NotOpen) && !is_partial {
             // A claim from before a restart is accepted only once its message has been loaded.
             committed = attempt(session, source, batch, &verdicts).await;
         }
@@ -123,7 +123,12 @@ pub(crate) async fn transact(
             (None, _) if refusal != Refusal::CrossShard => Problem::about(refusal, queue),
             _ => session.commit_rejection(batch, TransactionError { place, refusal }).into(),
         };
-        Problem { detail: format!("this request changed nothing: {}", problem.detail), ..problem }
+        let effect = if is_partial || session.is_partly_committed() {
+            "some messages of this request were published, but its claims remain"
+        } else {
+            "this request changed nothing"
+        };
+        Problem { detail: format!("{effect}: {}", problem.detail), ..problem }
     })?;
     let messages = crate::publish::committed(session).map(Confirmed::new);
     Ok(messages.collect::<Result<Vec<_>, Refusal>>()?)

@@ -59,7 +59,11 @@ async fn run(session: &mut Session, words: &[&str]) -> Result<String, Refused> {
             return Ok(claimed.len().to_string());
         }
         ["settle_in", queue, message, verdict] => {
-            let verdict = if verdict == "ack" { Verdict::Ack } else { Verdict::Nack };
+            let verdict = match verdict {
+                "ack" => Verdict::Ack,
+                "extend" => Verdict::Extend(Some(3_600_000)),
+                _ => Verdict::Nack,
+            };
             let results = session.settle_in(queue, &[(id(message)?, None)], verdict).await?;
             results.into_iter().collect::<Result<(), _>>()?;
             session.sync_settles().await?;

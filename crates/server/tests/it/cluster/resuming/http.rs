@@ -221,7 +221,17 @@ fn a_transient_queue_from_http_survives_a_transfer() {
 
 #[test]
 fn a_stopping_leader_with_a_busy_websocket_worker_hides_no_other_queue() {
+    stop_leader_with_a_busy_worker(Cluster::launched(3, long_drain));
+    // A leader that does not keep its connections drains its worker before the transfer.
     let mut cluster = Cluster::launched(3, long_drain);
+    let node = cluster.follower();
+    cluster[node].forward_connections();
+    cluster.restart(node);
+    cluster.lead(node);
+    stop_leader_with_a_busy_worker(cluster);
+}
+
+fn stop_leader_with_a_busy_worker(mut cluster: Cluster) {
     let (leader, node) = (cluster.leader(), cluster.follower());
     let mut admin = cluster.client(node);
     for queue in ["queue:jobs", "queue:other"] {
@@ -236,7 +246,17 @@ fn a_stopping_leader_with_a_busy_websocket_worker_hides_no_other_queue() {
     assert!(getting.get("other").unwrap().is_some());
     worker.send(&json!({"type": "ack", "ids": [job["id"]]}));
     assert!(cluster[leader].wait_exit().unwrap().success());
-    assert_eq!(counts(&mut admin, "jobs"), ["0", "0"]);
+    assert_eq!(counts(&mut cluster.client(node), "jobs"), ["0", "0"]);
+}
+
+#[test]
+fn nodes_are_ready_while_the_new_leader_waits_for_a_silent_one() {
+    let mut cluster = Cluster::start(3);
+    let (leader, node) = (cluster.leader(), cluster.follower());
+    cluster[leader].pause().unwrap();
+    until("a node is ready although no leader serves", || {
+        cluster[node].is_ready() && cluster.status(node)["leader"].is_null()
+    });
 }
 
 #[test]
