@@ -27,6 +27,11 @@ fn ends_with_term(engine: &Engine, outbox: &Outbox) -> bool {
 }
 
 impl Broker {
+    /// Applies the limits that have just been set, without waiting for the next check.
+    pub(crate) fn check_alarms(&self) {
+        self.inner.jobs.alarms.lock().look();
+    }
+
     /// Returns the number of this shard and the number of shards, if there are several.
     pub fn partition(&self) -> Option<(u16, u16)> {
         self.inner.shard.partition.get().map(|it| (it.shard, it.count()))

@@ -94,6 +94,7 @@ impl Term<'_> {
         let successor = consensus.while_leading(async {
             let own = Homes::new(broker.clone(), consensus.timers());
             frontend.prepare(shard, broker);
+            broker.check_alarms();
             homes.send_replace(Some(Arc::clone(&own)));
             let silence = |process| consensus.silence(process);
             tokio::select! {

@@ -55,6 +55,7 @@ pub(crate) struct Jobs {
     threads: Arc<Mutex<Vec<JoinHandle<()>>>>,
     reader: Mutex<Option<JoinHandle<()>>>,
     pub(crate) compaction: Arc<Mutex<Upkeep>>,
+    pub(crate) alarms: Arc<Mutex<Watch>>,
     pub(crate) sampler: Arc<Mutex<Sampler>>,
     /// The results of the sampler.
     pub(crate) samples: Arc<Samples>,
@@ -84,6 +85,7 @@ impl Jobs {
             threads: Arc::default(),
             reader: Mutex::default(),
             compaction: Arc::new(Mutex::new(compaction)),
+            alarms: Arc::new(Mutex::new(Watch::new(Arc::clone(shard), Arc::clone(budget)))),
             sampler: Arc::new(Mutex::new(sampler)),
             samples,
             redrives: Redrives::default(),
@@ -93,9 +95,9 @@ impl Jobs {
         jobs.start_reader()?;
         let compaction = Arc::clone(&jobs.compaction);
         jobs.repeat("courant-upkeep", compaction::PASS, move |_| compaction.lock().pass())?;
-        let mut watch = Watch::new(Arc::clone(shard), Arc::clone(budget));
-        watch.look();
-        jobs.repeat("courant-alarms", alarm_watch::LOOK, move |_| watch.look())?;
+        let alarms = Arc::clone(&jobs.alarms);
+        alarms.lock().look();
+        jobs.repeat("courant-alarms", alarm_watch::LOOK, move |_| alarms.lock().look())?;
         let mut is_down = false;
         jobs.repeat("courant-folder", DIRECTORY_CHECK, move |shard| {
             shard.reader.retry();

@@ -29,11 +29,13 @@ mod unread;
 mod users;
 
 use crate::clock::Clock;
+use crate::delivery::link::roster::Roster;
 use crate::delivery::link::stream::Stream;
 use crate::delivery::live_router::Router;
 use crate::delivery::outbox::{LiveWait, Outbox, Owner};
 use crate::delivery::partition::Partition;
 use crate::delivery::route_versions::Counters;
+use crate::delivery::timers::Timers;
 use crate::limits::LIVE_WAIT_MS;
 use crate::log::EXTENDED_FORMAT;
 use crate::log::codec::{self, Form};
@@ -75,6 +77,9 @@ pub(crate) struct Shard {
     pub(crate) partition: OnceLock<Partition>,
     /// Set if the broker is the home of a cluster node.
     pub(crate) home_streams: OnceLock<Arc<[Arc<Stream>]>>,
+    pub(crate) roster: Roster,
+    /// Set during a leadership term.
+    pub(crate) term_timers: OnceLock<Timers>,
     /// Each task that serves a home holds a receiver, so a handover can wait for all of them.
     pub(crate) phase: watch::Sender<Phase>,
     state: Mutex<State>,
@@ -162,6 +167,8 @@ impl Shard {
             number,
             partition: OnceLock::new(),
             home_streams: OnceLock::new(),
+            roster: Roster::default(),
+            term_timers: OnceLock::new(),
             phase: watch::Sender::new(Phase::Serving),
             confirm_floor,
             state: Mutex::new(state),
@@ -409,7 +416,7 @@ impl Shard {
         if state.engine.has_new_room() {
             self.tell_room();
         }
-        if state.engine.has_dead() {
+        if state.engine.has_dead() && !state.is_closing {
             self.mover.wake();
         }
         if self.routes.changes() != state.engine.generations().changes() {

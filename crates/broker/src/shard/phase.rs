@@ -1,6 +1,7 @@
 //! The phases of a leadership term, as the homes of a cluster see them.
 
 use super::Shard;
+use tokio::time::timeout;
 
 /// A shard passes through these in order, and may skip some.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,6 +27,18 @@ impl Shard {
             drop(self.phase.subscribe().wait_for(|it| *it > Phase::Resuming).await);
         }
         self.phase()
+    }
+
+    /// Waits for the homes that do not respond. Returns true if one of them has ended, and with it
+    /// the exclusive queues and consumers of its clients.
+    pub(crate) async fn has_lost_a_home(&self) -> bool {
+        let mut phase = self.phase.subscribe();
+        let ended = phase.wait_for(|it| *it > Phase::Serving);
+        tokio::select! {
+            biased;
+            has_lost = self.roster.roll_call() => has_lost,
+            () = async { drop(timeout(self.timers().patience(), ended).await) } => false,
+        }
     }
 
     /// Enters a phase, unless the shard is already in a later one.

@@ -3,10 +3,17 @@
 use super::Shard;
 use crate::clock::Stopwatch;
 use crate::delivery::partition::Partition;
+use crate::delivery::timers::Timers;
 use courant_engine::Principal;
 use courant_engine::access::Origin;
 
 impl Shard {
+    /// Returns the limits on waiting for other shards and nodes.
+    pub(crate) fn timers(&self) -> Timers {
+        let of_partition = || self.partition.get().map_or_default(|it| it.shards.timers());
+        self.term_timers.get().copied().unwrap_or_else(of_partition)
+    }
+
     /// Returns this shard's part of a limit of its node.
     pub(super) fn share_of(&self, limit: u64) -> u64 {
         limit / u64::from(self.partition.get().map_or(1, |it| it.layout.get().wanted.max(1)))

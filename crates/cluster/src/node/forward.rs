@@ -138,7 +138,9 @@ async fn find(core: &Arc<Core>, wanted: Option<u16>, seeker: Seeker<'_>) -> Resu
                     _ = leaders.changed() => continue,
                 }
             }
-            if start.elapsed() >= core.timers().leader_wait() && !is_leading {
+            // A leader soon leaves a cut link.
+            let may_come = is_leading || !core.peers.cut_off().is_empty();
+            if start.elapsed() >= core.timers().leader_wait() && !may_come {
                 return None;
             }
             if own.is_none() && core.is_sharded() {

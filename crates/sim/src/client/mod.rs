@@ -95,6 +95,7 @@ impl Client {
                 };
                 let line = format!("CONNECT {protocol} {} {name}", world.server_name(server));
                 if client.request(&line).await.is_ok_and(|it| it.is_ok()) {
+                    client.socket.opened_at_ms = None;
                     return client;
                 }
             }

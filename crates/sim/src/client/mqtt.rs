@@ -117,6 +117,7 @@ impl MqttClient {
             (self.socket, self.server) = (None, self.server + 1);
             return Err(Some(Lost));
         }
+        self.socket.iter_mut().for_each(|it| it.opened_at_ms = None);
         Ok(())
     }
 

@@ -22,6 +22,8 @@ pub(super) struct Socket {
     tunnel: Tunnel,
     /// The last time at which the client knew that the connection was open.
     pub(super) heard_at_ms: u64,
+    /// Set until the handshake has succeeded.
+    pub(super) opened_at_ms: Option<u64>,
     pub(super) input: BytesMut,
 }
 
@@ -41,6 +43,7 @@ impl Socket {
             name: name.to_owned(),
             tunnel,
             heard_at_ms: now_ms(),
+            opened_at_ms: Some(now_ms()),
             input: BytesMut::new(),
         })
     }
@@ -49,7 +52,11 @@ impl Socket {
     pub(super) fn check_loss(&self, shards: u16) {
         let Self { world, server, name, heard_at_ms, .. } = self;
         trace::line(name, "has lost its connection");
-        if !world.incidents.may_disconnect(*server, *heard_at_ms, |it| shards >> it & 1 == 1) {
+        let is_rejected =
+            self.opened_at_ms.is_some_and(|ms| world.incidents.may_reject(*server, ms));
+        if !is_rejected
+            && !world.incidents.may_disconnect(*server, *heard_at_ms, |it| shards >> it & 1 == 1)
+        {
             trace::fail(Rule::Equality, &format!("a surviving server has closed {name}"));
         }
     }

@@ -34,6 +34,8 @@ struct Contact {
     away_at_ms: u64,
     /// The last time at which it had been away for [`ABSENCE_MS`].
     lost_at_ms: Option<u64>,
+    /// The same for [`OUTAGE_MS`], after which it rejects new clients.
+    rejecting_at_ms: Option<u64>,
 }
 
 /// The last times at which a shard had a leader, had none, and had one that had settled.
@@ -100,6 +102,9 @@ impl Incidents {
         if now >= last.present_at_ms + ABSENCE_MS {
             last.lost_at_ms = Some(now);
         }
+        if now >= last.present_at_ms + OUTAGE_MS {
+            last.rejecting_at_ms = Some(now);
+        }
     }
 
     pub(super) fn has_active_fault(&self) -> bool {
@@ -143,6 +148,16 @@ impl Incidents {
         all.iter()
             .all(|it| it.kind == FaultKind::StoppedShard && it.shard == shard)
             .then_some(shard)
+    }
+
+    /// Returns true if a handshake that began at a time may fail, because the server has been
+    /// paused or has not reached the leader of shard 0 for too long.
+    pub(crate) fn may_reject(&self, server: usize, ms: u64) -> bool {
+        let is_paused = |it: &Incident| it.server == server && it.kind == FaultKind::PausedNode;
+        let rejecting_at_ms =
+            self.contacts.lock().get(&(server, 0)).and_then(|it| it.rejecting_at_ms);
+        let has_waited = now_ms() >= ms + OUTAGE_MS;
+        has_waited && (rejecting_at_ms >= Some(ms) || self.since(ms).iter().any(is_paused))
     }
 
     /// Returns true if the manual or an exception lets a server close a connection since a

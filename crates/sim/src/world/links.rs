@@ -8,6 +8,7 @@ use courant::{Refusal, Refused};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use super::NODES;
 use super::member::Member;
 use super::network::{CHUNKS, Path};
 use super::node::Node;
@@ -57,7 +58,7 @@ impl Links {
                     }
                 }
                 let is_elected = leader.is_some_and(|it| self.has_term(it, shard));
-                if start.elapsed() >= timers.leader_wait() && !is_elected {
+                if start.elapsed() >= timers.leader_wait() && !is_elected && !self.is_cut() {
                     return None;
                 }
                 let _ = timeout(RETRY, leaders.changed()).await;
@@ -71,6 +72,14 @@ impl Links {
         let Node { world, index, .. } = *self.0;
         let accepts = |it: &Node| it.index == leader && it.member(shard).homes.borrow().is_some();
         (leader == index || world.can_talk(index, leader)) && world.nodes().any(accepts)
+    }
+
+    /// Returns true if another node reaches one that this node does not.
+    fn is_cut(&self) -> bool {
+        let Node { world, index, .. } = *self.0;
+        let is_relayed =
+            |to| (0..NODES).any(|it| world.can_talk(index, it) && world.can_talk(it, to));
+        (0..NODES).any(|it| it != index && !world.can_talk(index, it) && is_relayed(it))
     }
 
     /// Opens a stream to another node. Waits while that node is starting its term.

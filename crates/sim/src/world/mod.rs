@@ -130,7 +130,6 @@ impl World {
         for shard in 0..self.shards {
             self.tick_group(shard);
             let leader = self.committing_leader(shard);
-            self.incidents.note_leader(shard, leader.is_some(), self.leader(shard).is_some());
             // A leader needs the others for some requests. It soon leaves a cut link.
             let is_cut_from = |other: usize| {
                 leader.is_some_and(|it| {
@@ -139,6 +138,8 @@ impl World {
             };
             let is_cut =
                 (0..self.shards).filter_map(|it| self.committing_leader(it)).any(is_cut_from);
+            let is_serving = self.leader(shard).is_some() && !is_cut;
+            self.incidents.note_leader(shard, leader.is_some(), is_serving);
             for node in 0..NODES {
                 let is_reached =
                     !is_cut && leader.is_some_and(|it| it == node || self.can_talk(it, node));

@@ -122,6 +122,7 @@ impl Restored {
 impl Homes {
     /// Prepares to accept streams. The broker delivers nothing until [`Self::resume`] has returned.
     pub(crate) fn new(broker: Broker, timers: Timers) -> Arc<Self> {
+        let _ = broker.shard().term_timers.set(timers);
         let absent = broker.shard().lock().engine.homes().clone();
         let (arrivals, joining, lines, news) = Default::default();
         let waiting = Mutex::new(Waiting { absent, arrivals, joining });
@@ -273,7 +274,7 @@ impl Homes {
 
     async fn serve_home(&self, open: Open, writer: &Arc<Writer>, frames: Frames) -> Option<()> {
         let links = Links::new(self.broker.clone(), &open, Arc::clone(writer));
-        let Open { home, node, links: states, .. } = open;
+        let Open { home, node, links: states, stream, .. } = open;
         let admitted = match states {
             Some(states) => self.wait_for_resume((home, node), links, states).await,
             None => self.join(home, node).await.map(|()| (links, Vec::new())),
@@ -283,6 +284,9 @@ impl Homes {
             Ok(admitted) => admitted,
             Err(verdict) => return verdict.map(tell),
         };
+        if stream > 0 {
+            self.shard().roster.add(home, Arc::clone(writer));
+        }
         links.run(restored, frames).await;
         // This precedes the deletion of its queues, so that it cannot resume without them.
         let end = async {
@@ -291,6 +295,7 @@ impl Homes {
         };
         let is_ended = links.during(end).await;
         links.close().await;
+        self.shard().roster.remove(home);
         is_ended.then(|| tell(stream::ENDED))
     }
 
@@ -321,7 +326,9 @@ impl Homes {
     async fn join(&self, home: u64, node: u64) -> Result<(), Option<u8>> {
         self.waiting.lock().joining.insert(node);
         self.news.notify_one();
-        if self.shard().resumed().await != Phase::Serving {
+        // The clients of a node that has restarted need not wait for a silent one.
+        let _ = timeout(self.timers.ping_interval(), self.shard().resumed()).await;
+        if self.shard().phase() > Phase::Serving {
             return Err(None);
         }
         self.commit(&[home_record(home, HomeChange::Joined(node))]).await.map_err(|_| None)

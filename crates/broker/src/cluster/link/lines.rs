@@ -111,13 +111,15 @@ impl Carried {
                 break;
             }
             drop((write, reader));
-            let next = match next {
+            let mut next = match next {
                 Some(next) => next,
                 None => self.await_reconnect().await,
             };
-            let Some((next, _)) = next.filter(|(_, received)| writer.rewind(*received)) else {
-                break;
-            };
+            // An attempt that the home has given up can arrive after a later one.
+            while next.as_ref().is_some_and(|(_, received)| !writer.rewind(*received)) {
+                next = self.await_reconnect().await;
+            }
+            let Some((next, _)) = next else { break };
             self.set_broken_at(None);
             next.send_first(stream::CONTINUED, &self.line.received.to_le_bytes()).await;
             connection = next;

@@ -1,5 +1,6 @@
 //! Lists every call that another node can send, and applies its rule for a leader change.
 
+use crate::cluster::logins::FetchUsers;
 #[cfg(test)]
 use crate::delivery::link::signature::Signature;
 use crate::delivery::link::{Reply, arguments, encode};
@@ -32,7 +33,7 @@ pub(super) fn serve<'a>(
 
 /// Returns false for the calls that a new publisher needs, and that no other session can affect.
 pub(super) fn needs_all_homes(name: &str) -> bool {
-    ![Configure::NAME, BeginDeliveries::NAME, FetchRoutes::NAME].contains(&name)
+    ![Configure::NAME, BeginDeliveries::NAME, FetchRoutes::NAME, FetchUsers::NAME].contains(&name)
 }
 
 macro_rules! registry {
@@ -218,11 +219,19 @@ fn run<'a, On: Target + 'a, C: Call<On> + Deserialize<'a> + 'a>(
     bytes: &'a [u8],
 ) -> Served<'a> {
     Box::pin(async move {
-        let call: C = arguments::decode(bytes)?;
-        let rule = end.session.local().may_be_repeated().then(|| call.repeat());
-        let reply = match rule {
-            Some(Repeat::Fail) => C::Reply::of_error(Refusal::LeaderChanged)?,
-            _ => call.run_for_link(On::of(end)).await,
+        let (rule, reply) = loop {
+            let call: C = arguments::decode(bytes)?;
+            let rule = end.session.local().may_be_repeated().then(|| call.repeat());
+            let reply = match rule {
+                Some(Repeat::Fail) => C::Reply::of_error(Refusal::LeaderChanged)?,
+                _ => call.run_for_link(On::of(end)).await,
+            };
+            // The lock may be that of the client's own earlier connection, on a node that is lost.
+            let is_locked =
+                matches!(reply.error(), Some(Refusal::QueueExclusive | Refusal::QueueInUse));
+            if !is_locked || !Box::pin(end.session.local().shard.has_lost_a_home()).await {
+                break (rule, reply);
+            }
         };
         if rule == Some(Repeat::MissingIsDone) && reply.error().is_some_and(Refusal::is_missing) {
             return encode(&Ok::<(), Refusal>(()));

@@ -209,6 +209,9 @@ impl Links {
             }
         }
         let mut fields = Fields(contents);
+        if kind == stream::ROLL_CALL {
+            self.broker.shard().roster.note_answer(self.home, fields.u64().unwrap_or(0));
+        }
         let Some(id) = fields.u64().filter(|_| kind == stream::LINK) else { return };
         if let Some(requests) = self.requests.get(&id) {
             let _ = requests.try_send(contents.slice_ref(fields.0));

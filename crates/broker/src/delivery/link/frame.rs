@@ -80,6 +80,8 @@ pub(crate) mod stream {
     pub(crate) const CONTINUED: u8 = 10;
     /// In both directions: the last frame, which tells the end of a stream from a break.
     pub(crate) const CLOSED: u8 = 11;
+    /// A number (u64), which the home sends back.
+    pub(crate) const ROLL_CALL: u8 = 12;
 
     /// Sends frames of a link. The other end gets all of them or none.
     pub(crate) fn send(writer: &super::Writer, link: u64, frames: &[u8]) {
@@ -176,6 +178,18 @@ struct Kept {
     start: u64,
 }
 
+impl Kept {
+    fn confirm(&mut self, received: u64) {
+        let Self { chunks, start } = self;
+        while let Some(first) = chunks.front_mut().filter(|_| *start < received) {
+            let count = usize::try_from(received - *start).unwrap_or(usize::MAX).min(first.len());
+            first.advance(count);
+            *start += count as u64;
+            chunks.pop_front_if(|it| it.is_empty());
+        }
+    }
+}
+
 impl Writer {
     /// Returns a writer that keeps the bytes that it sends.
     pub(crate) fn keeping() -> Self {
@@ -193,24 +207,19 @@ impl Writer {
 
     /// Drops the kept bytes among the first `received`.
     pub(crate) fn confirm(&self, received: u64) {
-        let Some(Kept { chunks, start }) = &mut self.unsent.lock().kept else { return };
-        while let Some(first) = chunks.front_mut().filter(|_| *start < received) {
-            let count = usize::try_from(received - *start).unwrap_or(usize::MAX).min(first.len());
-            first.advance(count);
-            *start += count as u64;
-            chunks.pop_front_if(|it| it.is_empty());
-        }
+        self.unsent.lock().kept.iter_mut().for_each(|kept| kept.confirm(received));
     }
 
     /// Makes the next [`Self::run`] start after the first `received` bytes. Returns false if the
     /// writer no longer has the rest.
     pub(crate) fn rewind(&self, received: u64) -> bool {
-        self.confirm(received);
         let Unsent { bytes, kept, .. } = &mut *self.unsent.lock();
-        let Some(kept) = kept.as_mut().filter(|it| it.start == received) else { return false };
-        let later = Bytes::from(std::mem::take(bytes));
-        kept.chunks.drain(..).chain([later]).for_each(|it| bytes.extend_from_slice(&it));
-        true
+        let Some(kept) = kept else { return false };
+        // The other end can have some of these, if an earlier call has gone back too far.
+        kept.chunks.push_back(Bytes::from(std::mem::take(bytes)));
+        kept.confirm(received);
+        kept.chunks.drain(..).for_each(|it| bytes.extend_from_slice(&it));
+        kept.start == received
     }
 
     /// Adds a frame.

@@ -148,6 +148,14 @@ mod tests {
     }
 
     #[test]
+    fn a_late_request_to_continue_does_not_end_the_stream() {
+        let (leader, mut home) = (Line::of_leader(true), Line::of_home());
+        pass(&leader, &mut home, usize::MAX, &mut Vec::new());
+        assert!(leader.writer.rewind(0));
+        assert!(leader.writer.rewind(home.received));
+    }
+
+    #[test]
     fn reported_bytes_are_not_kept() {
         let (mut leader, mut home) = (Line::of_leader(true), Line::of_home());
         leader

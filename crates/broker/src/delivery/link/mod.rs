@@ -10,6 +10,7 @@
 //! - `events.rs` passes deliveries and notifications on to the client's outbox.
 //! - `stream.rs` carries the links of a node's home, and `journal.rs` has the state of each.
 //! - `line.rs` continues such a stream after a break.
+//! - `roster.rs` lets a leader check that the homes are still there.
 //! - `held.rs` holds the deliveries for which a client has no room.
 
 pub(crate) mod arguments;
@@ -20,6 +21,7 @@ pub(crate) mod held;
 mod hello;
 pub(crate) mod journal;
 pub(crate) mod line;
+pub(crate) mod roster;
 #[cfg(test)]
 pub(crate) mod sample;
 #[cfg(test)]

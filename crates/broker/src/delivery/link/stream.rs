@@ -274,6 +274,7 @@ impl Stream {
                     self.attach_all(&mut self.state.lock(), current, false);
                     self.status.send_replace(Status::Connected);
                 }
+                stream::ROLL_CALL => current.writer.frame(kind, |out| out.extend(&contents)),
                 stream::ENDED | stream::UNSUPPORTED => *verdict = Some(kind),
                 _ => {}
             };

@@ -7,7 +7,6 @@
 use crate::access::stored::{PAGE_BYTES_MAX, Update};
 use crate::delivery::link::{Hello, Link};
 use crate::delivery::partition::Partition;
-use crate::delivery::timers::Timers;
 use crate::platform::tasks;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
@@ -191,11 +190,6 @@ async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
 impl Shard {
     pub(crate) fn has_other_shards(&self) -> bool {
         self.partition.get().is_some_and(|it| !it.is_home() || it.count() > 1)
-    }
-
-    /// Returns the limits on waiting for other shards.
-    pub(crate) fn timers(&self) -> Timers {
-        self.partition.get().map_or_default(|it| it.shards.timers())
     }
 
     /// Returns false while the copy of the routing table may be incomplete or outdated.

@@ -124,6 +124,20 @@ fn a_commit_across_shards_names_the_option_that_allows_it() {
 }
 
 #[test]
+fn a_new_leader_starts_with_the_alarms_of_its_node() {
+    let mut cluster = Cluster::launched(3, |it| "[limits]".clone_into(&mut it.configuration));
+    let (leader, node) = (cluster.leader(), cluster.follower());
+    cluster[node].call("PUT /v1/queues/jobs", "{}").unwrap().is(204);
+    for index in 0..3 {
+        cluster[index].reload("[limits]\ndisk_free_min_bytes = \"900 TiB\"\n".to_owned()).unwrap();
+    }
+    let publish = |it: &Cluster| it[node].call("POST /v1/queues/jobs/messages", "job").unwrap();
+    until("the disk alarm starts", || publish(&cluster).status == 507);
+    cluster.lead(3 - leader - node);
+    publish(&cluster).is(507);
+}
+
+#[test]
 fn rebinding_loses_no_message_although_another_queue_has_the_same_key() {
     let cluster = Cluster::sharded(3, 3);
     let [old, new, other] = &queues(&cluster);
