@@ -81,9 +81,9 @@ pub struct Term<'a> {
     pub frontend: &'a dyn Frontend,
     /// Raft.
     pub consensus: &'a dyn Consensus,
-    /// Set while the term accepts the streams of homes.
+    /// Set while the term accepts the streams of homes and the links of shards.
     pub homes: &'a watch::Sender<Option<Arc<Homes>>>,
-    /// Set while the term accepts clients and links.
+    /// Set while the term accepts clients.
     pub serving: &'a watch::Sender<Option<Broker>>,
 }
 

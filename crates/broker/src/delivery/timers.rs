@@ -51,4 +51,9 @@ impl Timers {
     pub fn patience(self) -> Duration {
         10 * self.0
     }
+
+    /// How long a request between shards waits if leaders keep coming and going.
+    pub(crate) fn unrest(self) -> Duration {
+        3 * self.patience()
+    }
 }

@@ -30,15 +30,15 @@ impl Shard {
     }
 
     /// Waits for the homes that do not respond. Returns true if one of them has ended, and with it
-    /// the exclusive queues and consumers of its clients.
-    pub(crate) async fn has_lost_a_home(&self) -> bool {
-        let mut phase = self.phase.subscribe();
-        let ended = phase.wait_for(|it| *it > Phase::Serving);
-        tokio::select! {
-            biased;
-            has_lost = self.roster.roll_call() => has_lost,
-            () = async { drop(timeout(self.timers().patience(), ended).await) } => false,
+    /// the exclusive queues and consumers of its clients. If the term ends meanwhile, this never
+    /// returns, because only the next leader can tell.
+    pub(crate) async fn await_silent_homes(&self) -> bool {
+        // Two lost homes can wait for each other.
+        let has_lost = timeout(self.timers().patience(), self.roster.roll_call()).await;
+        if self.phase() > Phase::Serving {
+            return std::future::pending().await;
         }
+        has_lost == Ok(true)
     }
 
     /// Enters a phase, unless the shard is already in a later one.

@@ -7,6 +7,7 @@
 use super::core::Core;
 use super::member::Member;
 use super::{fitness, leader, status};
+use crate::clock;
 use crate::net::messages::{Hello, Method, Number};
 use futures_util::future::join_all;
 use std::sync::Arc;
@@ -43,7 +44,12 @@ async fn finish(core: &Core, pauses_all: bool, unacked: &mut [Option<u64>]) {
         let counts = join_all(core.used_shards().map(|shard| step(core, shard, pauses_all))).await;
         unacked.iter_mut().zip(counts).for_each(|(last, count)| *last = count.or(*last));
         // A shard that has not responded yet may get a leader while another node keeps running.
-        let stays = |it: &Arc<Hello>| it.impairment.as_deref() != Some(fitness::SHUTTING_DOWN);
+        // Nodes that are shutting down too can only finish a transfer that they have just begun.
+        let start = core.condition.drain_start.get().copied();
+        let is_early = clock::is_within(start, core.timers().leader_wait());
+        let stays = |it: &Arc<Hello>| {
+            it.impairment.as_deref() != Some(fitness::SHUTTING_DOWN) || is_early && !it.is_stopping
+        };
         let may_elect = core.peers.online().iter().any(stays);
         if unacked.iter().all(|count| count.map_or(!may_elect, |it| it == 0)) {
             return;

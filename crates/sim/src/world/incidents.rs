@@ -71,13 +71,15 @@ pub(crate) struct Incidents {
 }
 
 impl Incidents {
-    pub(super) fn note_leader(&self, shard: u16, has_leader: bool, is_serving: bool) {
+    pub(super) fn note_leader(&self, shard: u16, has_leader: bool, is_serving: bool, is_cut: bool) {
         let (mut leaderships, now) = (self.leaderships.lock(), now_ms());
         let last = leaderships.entry(shard).or_default();
         if has_leader {
             last.led_at_ms = now;
         }
-        if has_leader && is_serving {
+        // A new leader cannot settle while it is cut off from that of another shard.
+        let is_new = last.settled_at_ms < last.vacant_at_ms;
+        if has_leader && is_serving && !(is_new && is_cut) {
             if now >= last.vacant_at_ms + SETTLING_MS {
                 last.settled_at_ms = now;
             }
@@ -153,11 +155,15 @@ impl Incidents {
     /// Returns true if a handshake that began at a time may fail, because the server has been
     /// paused or has not reached the leader of shard 0 for too long.
     pub(crate) fn may_reject(&self, server: usize, ms: u64) -> bool {
-        let is_paused = |it: &Incident| it.server == server && it.kind == FaultKind::PausedNode;
-        let rejecting_at_ms =
-            self.contacts.lock().get(&(server, 0)).and_then(|it| it.rejecting_at_ms);
-        let has_waited = now_ms() >= ms + OUTAGE_MS;
-        has_waited && (rejecting_at_ms >= Some(ms) || self.since(ms).iter().any(is_paused))
+        let end_ms = ms + OUTAGE_MS;
+        let is_paused = |it: &Incident| {
+            (it.server, it.kind) == (server, FaultKind::PausedNode)
+                && it.recovered_at_ms.unwrap_or_else(now_ms)
+                    >= end_ms.max(it.started_at_ms + OUTAGE_MS)
+        };
+        let contacts = self.contacts.lock();
+        let rejecting_at_ms = contacts.get(&(server, 0)).and_then(|it| it.rejecting_at_ms);
+        rejecting_at_ms >= Some(end_ms) || self.all.lock().iter().any(is_paused)
     }
 
     /// Returns true if the manual or an exception lets a server close a connection since a

@@ -138,8 +138,12 @@ impl World {
             };
             let is_cut =
                 (0..self.shards).filter_map(|it| self.committing_leader(it)).any(is_cut_from);
-            let is_serving = self.leader(shard).is_some() && !is_cut;
-            self.incidents.note_leader(shard, leader.is_some(), is_serving);
+            self.incidents.note_leader(
+                shard,
+                leader.is_some(),
+                self.leader(shard).is_some(),
+                is_cut,
+            );
             for node in 0..NODES {
                 let is_reached =
                     !is_cut && leader.is_some_and(|it| it == node || self.can_talk(it, node));

@@ -49,6 +49,8 @@ struct Waiting {
     arrivals: BTreeMap<u64, Arrival>,
     /// The nodes whose earlier homes have ended by themselves.
     joining: BTreeSet<u64>,
+    /// Whether some homes have been restored, so that the transient queues stay.
+    has_restored: bool,
 }
 
 /// The links of a home, and those of them that have been restored.
@@ -125,7 +127,7 @@ impl Homes {
         let _ = broker.shard().term_timers.set(timers);
         let absent = broker.shard().lock().engine.homes().clone();
         let (arrivals, joining, lines, news) = Default::default();
-        let waiting = Mutex::new(Waiting { absent, arrivals, joining });
+        let waiting = Mutex::new(Waiting { absent, arrivals, joining, has_restored: false });
         Arc::new(Self { broker, timers, lines, waiting, news })
     }
 
@@ -148,6 +150,7 @@ impl Homes {
                 restored.add(arrivals).await;
                 self.commit_restored(&mut restored, |_| {}).await;
                 restored.accept();
+                self.waiting.lock().has_restored = true;
             }
             let _ = timeout(10 * POLL, self.news.notified()).await;
         }
@@ -327,7 +330,9 @@ impl Homes {
         self.waiting.lock().joining.insert(node);
         self.news.notify_one();
         // The clients of a node that has restarted need not wait for a silent one.
-        let _ = timeout(self.timers.ping_interval(), self.shard().resumed()).await;
+        while self.shard().phase() == Phase::Resuming && !self.waiting.lock().has_restored {
+            let _ = timeout(10 * POLL, self.shard().resumed()).await;
+        }
         if self.shard().phase() > Phase::Serving {
             return Err(None);
         }

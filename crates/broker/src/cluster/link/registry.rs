@@ -10,6 +10,7 @@ use crate::session::Session;
 use crate::session::call::{Call, Repeat};
 use crate::session::local::ShardSession;
 use crate::session::router::consume_calls::{BeginDeliveries, Configure};
+use crate::sharding::growth::FetchLayout;
 use crate::sharding::topology::table::FetchRoutes;
 use courant_engine::Refusal;
 use serde::Deserialize;
@@ -31,9 +32,10 @@ pub(super) fn serve<'a>(
     Some(served)
 }
 
-/// Returns false for the calls that a new publisher needs, and that no other session can affect.
+/// Returns false for the calls that a new node or publisher needs, and that no session can affect.
 pub(super) fn needs_all_homes(name: &str) -> bool {
-    ![Configure::NAME, BeginDeliveries::NAME, FetchRoutes::NAME, FetchUsers::NAME].contains(&name)
+    let of_nodes = [FetchLayout::NAME, FetchUsers::NAME, FetchRoutes::NAME];
+    !of_nodes.contains(&name) && ![Configure::NAME, BeginDeliveries::NAME].contains(&name)
 }
 
 macro_rules! registry {
@@ -229,7 +231,7 @@ fn run<'a, On: Target + 'a, C: Call<On> + Deserialize<'a> + 'a>(
             // The lock may be that of the client's own earlier connection, on a node that is lost.
             let is_locked =
                 matches!(reply.error(), Some(Refusal::QueueExclusive | Refusal::QueueInUse));
-            if !is_locked || !Box::pin(end.session.local().shard.has_lost_a_home()).await {
+            if !is_locked || !Box::pin(end.session.local().shard.await_silent_homes()).await {
                 break (rule, reply);
             }
         };

@@ -181,6 +181,10 @@ impl Server {
             }
             match kind {
                 request::PUBLISH => {
+                    // Unlike that of a home, the link of a shard can precede the restored consumers.
+                    if self.end.session.local().resumable.is_none() {
+                        self.end.session.local().shard.resumed().await;
+                    }
                     self.blocked = None;
                     self.publish(Publish { frame, outcomes: Vec::new(), outcome_log: None })?;
                 }

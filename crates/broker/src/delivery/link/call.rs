@@ -78,8 +78,7 @@ impl Repeats {
         tokio::time::sleep(REPEAT_PAUSE).await;
         let attempt = std::mem::replace(&mut self.last, Instant::now());
         // An attempt that has timed out also fails with the error of a leader change.
-        let patience = self.timers.patience();
-        attempt.elapsed() < patience && self.first.elapsed() < patience + self.timers.leader_wait()
+        attempt.elapsed() < self.timers.patience() && self.first.elapsed() < self.timers.unrest()
     }
 }
 

@@ -3,7 +3,7 @@
 use super::ShardSession;
 use super::output::Overflowing;
 use super::publish::DestinationId;
-use super::publish_mode::PartialDelivery;
+use super::publish_mode::{OnBlockingQueue, PartialDelivery};
 use crate::shard::state::State;
 use courant_engine::internal::SESSION;
 use courant_engine::{Engine, NoRoom, PartialRoute, Publish, QueueId, Refusal, Route};
@@ -59,7 +59,8 @@ impl ShardSession {
         let Overflowing { known, route, sizes, may_hold, rule, .. } = *message;
         let engine = &mut state.engine;
         // The consumers get nothing until all homes have resumed, which must not cost a message.
-        if state.is_resuming && may_hold && engine.overflows_consumed_queue(route, sizes) {
+        let may_wait = self.mode.on_blocking_queue == OnBlockingQueue::Wait;
+        if state.is_resuming && may_wait && engine.overflows_consumed_queue(route, sizes) {
             return Err(NoRoom::Held);
         }
         if engine.find_room(route, sizes, false).is_ok() {

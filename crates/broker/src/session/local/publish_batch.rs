@@ -148,8 +148,8 @@ impl ShardSession {
         } else {
             admit(None);
         }
-        // A message that is blocked again keeps its deadline.
-        let before = self.hold.take().filter(|_| buffers.outcomes.is_empty());
+        // A message that is blocked again keeps its deadline, once the queues deliver.
+        let before = self.hold.take().filter(|_| buffers.outcomes.is_empty() && !state.is_resuming);
         if done.is_err() {
             self.hold = Some(Hold::new(before, self, &mut state.engine, now_ms, batch));
         }

@@ -29,6 +29,8 @@ const LEASE: Duration = Duration::from_secs(2);
 pub(super) const POLL_TIME: Duration = Duration::from_millis(500);
 /// The pause after a failed request.
 const RETRY: Duration = Duration::from_millis(20);
+/// The interval at which a waiting request checks whether shard 0 has a leader.
+const LEADER_POLL: Duration = Duration::from_millis(100);
 /// The most changes in one report.
 const REPORT_MAX: usize = 1000;
 
@@ -199,12 +201,29 @@ impl Shard {
 
     /// Waits until [`Self::can_route`] is true.
     pub(crate) async fn await_routing(&self) -> Result<(), Refusal> {
-        let (mut lease, deadline) =
-            (self.routing.lease.subscribe(), Instant::now() + self.timers().patience());
-        while self.has_other_shards() && !self.can_route() {
-            _ = timeout_at(deadline, lease.changed()).await.map_err(|_| Refusal::NoLeader)?;
+        let mut lease = self.routing.lease.subscribe();
+        let renewed = async {
+            while self.has_other_shards() && !self.can_route() {
+                _ = lease.changed().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = renewed => Ok(()),
+            () = self.table_is_lost() => Err(Refusal::NoLeader),
         }
-        Ok(())
+    }
+
+    /// Returns once shard 0 has been without a leader for too long, or has had only brief ones.
+    async fn table_is_lost(&self) {
+        let (timers, start) = (self.timers(), Instant::now());
+        let mut led = start;
+        while led.elapsed() < timers.patience() && start.elapsed() < timers.unrest() {
+            sleep(LEADER_POLL).await;
+            if self.partition.get().is_some_and(|it| it.shards.has_leader(0)) {
+                led = Instant::now();
+            }
+        }
     }
 
     /// Waits until every copy of the routing table has this shard's exchanges and bindings.
@@ -221,9 +240,8 @@ impl Shard {
         tokio::select! {
             biased;
             Ok(_) = done.wait_for(|it| *it >= wanted) => Ok(()),
-            _ = timeout(self.timers().patience(), phase.wait_for(is_ended)) => {
-                Err(Refusal::LeaderChanged)
-            }
+            _ = phase.wait_for(is_ended) => Err(Refusal::LeaderChanged),
+            () = self.table_is_lost() => Err(Refusal::LeaderChanged),
         }
     }
 }

@@ -124,7 +124,7 @@ pub(crate) async fn transact(
             _ => session.commit_rejection(batch, TransactionError { place, refusal }).into(),
         };
         let effect = if is_partial || session.is_partly_committed() {
-            "some messages of this request were published, but its claims remain"
+            "some messages of this request were published, but nothing was acknowledged"
         } else {
             "this request changed nothing"
         };

@@ -211,7 +211,8 @@ impl Ledger {
     }
 
     /// Returns true if another connection can have held a job while `overtaking` was delivered, and
-    /// broke before the job's `late` delivery. A job that was never sent returns without a flag.
+    /// broke or lost its leader before the job's `late` delivery. A job that was never sent
+    /// returns without a flag.
     fn may_have_been_held(
         &self,
         world: &World,
@@ -222,10 +223,12 @@ impl Ledger {
         let has_faults = world.incidents.has_any_since(job.sent_at_ms, |_| true);
         let notice_ms = if has_faults { PATIENCE_MS } else { NOTICE_MS_MAX };
         let period = job.sent_at_ms.saturating_sub(notice_ms)..=late.delivery.at_ms + notice_ms;
+        let waiting = job.sent_at_ms..=late.delivery.at_ms;
+        let has_new_leader = world.incidents.has_any_within(waiting, FaultKind::ends_brokers);
         self.connections.iter().enumerate().any(|(number, it)| {
             number != late.connection
                 && it.opened_at_ms <= overtaking.delivery.at_ms
-                && it.broken_at_ms.is_some_and(|ms| period.contains(&ms))
+                && (has_new_leader || it.broken_at_ms.is_some_and(|ms| period.contains(&ms)))
         })
     }
 
