@@ -181,7 +181,7 @@ impl Server {
             }
             match kind {
                 request::PUBLISH => {
-                    // Unlike that of a home, the link of a shard can precede the restored consumers.
+                    // The link of a shard can arrive before the consumers are restored.
                     if self.end.session.local().resumable.is_none() {
                         self.end.session.local().shard.resumed().await;
                     }
