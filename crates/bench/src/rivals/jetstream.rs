@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::rivals::durable::Durable;
 use crate::rivals::link::{Answers, Link, Question};
 
-const CONNECT: Question<'static> = (b"CONNECT {\"verbose\":false,\"pedantic\":false}\r\n", b"");
+pub(crate) const CONNECT: Question<'static> = (b"CONNECT {\"verbose\":false,\"pedantic\":false}\r\n", b"");
 
 /// A stream `bench` in files with the server's defaults, which do not sync before they confirm.
 pub const JETSTREAM: Durable = Durable {
@@ -39,13 +39,6 @@ pub const JETSTREAM: Durable = Durable {
         out.extend_from_slice(b"\r\n");
     },
     parser: || Box::new(NatsParser),
-};
-
-/// The same workload on a stream and a consumer that already exist.
-pub const JETSTREAM_EXISTING: Durable = Durable {
-    publisher: &[CONNECT, (b"SUB _I 1\r\nPING\r\n", b"PONG")],
-    consumer: &[CONNECT, (b"SUB d 2\r\nPING\r\n", b"PONG")],
-    ..JETSTREAM
 };
 
 /// Calls an operation of the `JetStream` API, and returns the response, which may report an error.

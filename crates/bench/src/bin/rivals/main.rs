@@ -58,9 +58,10 @@ struct Arguments {
     #[arg(conflicts_with_all = ["cluster", "grpc", "shards"])]
     ordinary: Option<Vec<String>>,
     /// Milliseconds to add to each sync
-    #[arg(long, requires = "ordinary", conflicts_with = "workloads")]
+    #[arg(long, conflicts_with_all = ["workloads", "grpc", "shards"])]
     sync_delay_ms: Option<u64>,
-    /// Count system calls, syncs, wakeups and thread changes in ordinary workloads, with perf
+    /// Count system calls, syncs, wakeups and thread changes with perf, except in pipelined loads
+    /// on one node
     #[arg(long)]
     counts: bool,
     /// Write an SVG chart of the CPU times
@@ -75,9 +76,9 @@ struct Arguments {
     /// The other brokers; all that are known if none is named
     #[arg(long, value_delimiter = ',')]
     peers: Vec<String>,
-    /// Compare clusters of three nodes: Courant, nats-server and rabbitmq-server
-    #[arg(long, conflicts_with = "workloads")]
-    cluster: bool,
+    /// Compare clusters of three nodes with these loads, or with all
+    #[arg(long, num_args = 0..=1, value_delimiter = ',', conflicts_with = "workloads")]
+    cluster: Option<Vec<cluster::Load>>,
     /// Measure only Courant
     #[arg(long, conflicts_with = "peers")]
     no_peers: bool,
@@ -87,8 +88,8 @@ struct Arguments {
     /// Compare the CPU time of Courant's nodes with 1 and 12 shards, and measure links
     #[arg(long, conflicts_with_all = ["workloads", "cluster", "peers", "grpc", "json"])]
     shards: bool,
-    /// Another build of Courant. Its CPU time per message on three nodes with one shard is the unit
-    #[arg(long, requires = "shards", value_name = "BINARY")]
+    /// Another build of Courant, which --cluster and --shards compare this one with
+    #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
     /// The numbers of shards to compare with the baseline
     #[arg(long, requires = "baseline", value_delimiter = ',', default_value = "1,3,6")]
@@ -113,8 +114,8 @@ fn main() -> Result<()> {
         return floor::serve(protocol, port.parse()?, directory.as_ref());
     }
     let mut arguments = Arguments::parse();
-    if arguments.cluster {
-        return compare_clusters(&arguments);
+    if let Some(loads) = &arguments.cluster {
+        return compare_clusters(&arguments, loads);
     }
     if arguments.shards {
         let (time, rounds) = (Duration::from_secs_f64(arguments.seconds), arguments.rounds);
@@ -156,7 +157,7 @@ fn main() -> Result<()> {
     report(&run.comparison, ordinary, run.arguments.json, run.has_own_failed)
 }
 
-fn compare_clusters(arguments: &Arguments) -> Result<()> {
+fn compare_clusters(arguments: &Arguments, loads: &[cluster::Load]) -> Result<()> {
     let mut peers: Vec<&str> = arguments.peers.iter().map(String::as_str).collect();
     if peers.is_empty() && !arguments.no_peers {
         peers = cluster::RIVALS.to_vec();
@@ -164,7 +165,11 @@ fn compare_clusters(arguments: &Arguments) -> Result<()> {
     let outcome = cluster::compare(&cluster::Plan {
         time: Duration::from_secs_f64(arguments.seconds),
         rounds: arguments.rounds,
+        loads,
         rivals: &peers,
+        baseline: arguments.baseline.as_deref(),
+        sync_delay: Duration::from_millis(arguments.sync_delay_ms.unwrap_or(0)),
+        has_counts: arguments.counts,
         directory: &arguments.folder,
     })?;
     report(&outcome.comparison, None, arguments.json, outcome.has_own_failed)

@@ -6,15 +6,16 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use courant_load::Mark;
-use courant_load::answered::{self, AnsweredLoad, AnsweredRun};
-use courant_load::watch::Watch;
+use courant_load::answered::{AnsweredPath, Parser};
+use courant_load::socket::Socket;
 use serde_json::{Value, json};
 
 use super::nodes::{NODES, Nodes, free_addresses, http_get};
-use super::{Cluster, Column};
-use crate::rivals::durable::DurablePeer;
-use crate::rivals::jetstream::{JETSTREAM_EXISTING, request};
+use super::Cluster;
+use super::loads::{Clients, Load, Placement};
+use crate::rivals::link::{Answers, Link};
+use crate::rivals::protocol::NATS;
+use crate::rivals::jetstream::{CONNECT, JETSTREAM, request};
 
 /// The processes, and the client address of each. A server's name is its index.
 #[derive(Debug)]
@@ -46,14 +47,27 @@ impl Nats {
         Ok(Nats { nodes, clients })
     }
 
-    /// Creates a stream or a consumer, and returns the client address of its leader.
-    fn create(&mut self, operation: &str, body: &Value) -> Result<SocketAddr> {
+    /// Creates the stream and its consumer, and returns the index of the stream's leader.
+    fn create_stream(&mut self) -> Result<usize> {
+        let stream = json!({
+            "name": "bench", "subjects": ["bench"], "storage": "file", "num_replicas": NODES,
+        });
+        let consumer = json!({ "stream_name": "bench", "config": {
+            "name": "c", "durable_name": "c", "deliver_subject": "d",
+            "ack_policy": "explicit", "max_ack_pending": 65_535,
+        }});
+        let leader = self.create("STREAM.CREATE.bench", &stream)?;
+        self.create("CONSUMER.CREATE.bench.c", &consumer)?;
+        Ok(leader)
+    }
+
+    /// Creates a stream or a consumer, and returns the index of its leader.
+    fn create(&mut self, operation: &str, body: &Value) -> Result<usize> {
         let clients = &self.clients;
         // Creation fails until the servers know each other, and it is safe to repeat.
         self.nodes.retry(|| {
             let response = request(clients[0], operation, &body.to_string())?;
-            let leader = leader(&response).with_context(|| format!("{operation}: {response}"))?;
-            clients.get(leader).copied().context("the leader is not one of the servers")
+            leader(&response).with_context(|| format!("{operation}: {response}"))
         })
     }
 }
@@ -70,23 +84,54 @@ impl Cluster for Nats {
         &self.nodes
     }
 
-    fn run(&mut self, _: Column, load: &AnsweredLoad, mark: Mark<'_>) -> Result<AnsweredRun> {
-        let stream = json!({
-            "name": "bench", "subjects": ["bench"], "storage": "file", "num_replicas": NODES,
-        });
-        let consumer = json!({ "stream_name": "bench", "config": {
-            "name": "c", "durable_name": "c", "deliver_subject": "d",
-            "ack_policy": "explicit", "max_ack_pending": 65_535,
-        }});
-        let path = DurablePeer {
-            publish_at: self.create("STREAM.CREATE.bench", &stream)?,
-            consume_at: self.create("CONSUMER.CREATE.bench.c", &consumer)?,
-            durable: JETSTREAM_EXISTING,
+    fn clients(&mut self, load: Load, placement: Placement) -> Result<Option<Clients>> {
+        let leader = match load {
+            Load::Rpc | Load::Retained => return Ok(None),
+            Load::Qos0 | Load::Live => 0,
+            _ => self.create_stream()?,
         };
-        let run = answered::run(&path, load, &Watch::default(), mark);
-        let deleted = request(path.publish_at, "STREAM.DELETE.bench", "")?;
-        ensure!(deleted["success"] == true, "cannot delete the stream: {deleted}");
-        run
+        let addresses = placement.nodes().map(|it| self.clients[(leader + it) % NODES]);
+        Ok(Some(match load {
+            Load::Confirm => Clients::python("jetstream", addresses)?,
+            Load::Paced => Clients::python("jetstream-50", addresses)?,
+            Load::Qos0 => Clients::python("nats", addresses)?,
+            Load::Live => Clients::Live(addresses, &NATS),
+            _ => Clients::Durable(Box::new(Stream(addresses)), load),
+        }))
+    }
+
+    fn finish(&mut self) -> Result<()> {
+        request(self.clients[0], "STREAM.DELETE.bench", "").map(drop)
+    }
+}
+
+/// The stream `bench`, with publishers at the first address and a consumer at the second.
+struct Stream([SocketAddr; 2]);
+
+impl AnsweredPath for Stream {
+    fn publisher(&self, number: usize) -> Result<Box<dyn Socket>> {
+        let subscribe = format!("SUB _I{number:03} 1\r\nPING\r\n");
+        Link::greeted_in(self.0[0], Answers::Lines, &[CONNECT, (subscribe.as_bytes(), b"PONG")])
+    }
+
+    fn consumer(&self) -> Result<Box<dyn Socket>> {
+        Link::greeted_in(self.0[1], Answers::Lines, &[CONNECT, (b"SUB d 2\r\nPING\r\n", b"PONG")])
+    }
+
+    fn publish(&self, number: usize, out: &mut Vec<u8>, body: &[u8]) {
+        out.extend_from_slice(format!("PUB bench _I{number:03} {}\r\n", body.len()).as_bytes());
+        out.extend_from_slice(body);
+        out.extend_from_slice(b"\r\n");
+    }
+
+    fn before(&self, _: usize, _: &mut Vec<u8>, _: usize) {}
+
+    fn publisher_parser(&self) -> Box<dyn Parser> {
+        (JETSTREAM.parser)()
+    }
+
+    fn consumer_parser(&self) -> Box<dyn Parser> {
+        (JETSTREAM.parser)()
     }
 }
 

@@ -107,6 +107,10 @@ impl Drop for Nodes {
 pub(super) struct Gauge(Vec<u32>);
 
 impl Gauge {
+    pub(super) fn pids(&self) -> &[u32] {
+        &self.0
+    }
+
     pub(super) fn read(&self) -> Result<Reading> {
         self.0.iter().map(|pid| Usage::of_tree(*pid)).collect::<Result<_>>().map(Reading)
     }

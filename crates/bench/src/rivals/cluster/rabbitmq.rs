@@ -7,12 +7,10 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use courant_load::Mark;
-use courant_load::answered::{self, AnsweredLoad, AnsweredRun};
-use courant_load::watch::Watch;
 
 use super::nodes::{NODES, Nodes, free_addresses};
-use super::{Cluster, Column};
+use super::Cluster;
+use super::loads::{Clients, Load, Placement};
 use crate::rivals::amqp::RABBITMQ_QUORUM;
 use crate::rivals::durable::DurablePeer;
 use crate::rivals::peer::{Place, port_mapper, rabbitmq_node, rabbitmq_script};
@@ -78,10 +76,13 @@ impl Cluster for Rabbitmq {
         &self.nodes
     }
 
-    fn run(&mut self, _: Column, load: &AnsweredLoad, mark: Mark<'_>) -> Result<AnsweredRun> {
-        let path = DurablePeer::new(self.address, RABBITMQ_QUORUM);
-        let run = answered::run(&path, load, &Watch::default(), mark)?;
-        self.check_replicas()?;
-        Ok(run)
+    fn clients(&mut self, load: Load, placement: Placement) -> Result<Option<Clients>> {
+        let path = Box::new(DurablePeer::new(self.address, RABBITMQ_QUORUM));
+        let takes_part = (load, placement) == (Load::Durable, Placement::Leader);
+        Ok(takes_part.then_some(Clients::Durable(path, load)))
+    }
+
+    fn finish(&mut self) -> Result<()> {
+        self.check_replicas()
     }
 }

@@ -9,18 +9,20 @@ use anyhow::{Context, Result, ensure};
 
 use crate::rivals::redis_stream::REDIS_STREAM;
 
-pub(super) trait Clients {
+pub(crate) trait Clients {
     /// Repeats the operation for a time, and returns the latency of each in microseconds.
     fn run(&mut self, time: Duration) -> Result<Vec<u64>>;
 }
 
 /// A process with pika or Paho.
-pub(super) struct Python(Child);
+pub(crate) struct Python(Child);
 
 impl Python {
-    pub(super) fn start(workload: &str, port: u16) -> Result<Python> {
+    /// The ports are those of the publisher and of the consumer.
+    pub(crate) fn start(workload: &str, ports: [u16; 2]) -> Result<Python> {
         let mut command = Command::new("python3");
-        command.args(["-c", include_str!("ordinary_clients.py"), workload, &port.to_string()]);
+        command.args(["-c", include_str!("ordinary_clients.py"), workload]);
+        command.args(ports.map(|it| it.to_string()));
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         child.map(Python).context("cannot start python3")
     }

@@ -1,8 +1,8 @@
 //! The ordinary workloads, whose clients send one message and wait. Each runs on Courant, on the
 //! [floor] and on one other broker.
 
-mod clients;
-mod counters;
+pub(crate) mod clients;
+pub(crate) mod counters;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -73,7 +73,7 @@ impl Run {
         let server = self.start(protocol, column)?;
         let mut clients: Box<dyn Clients> = match protocol {
             "native" => Box::new(Publishers::connect(server.address(), column == Column::Peer)?),
-            _ => Box::new(Python::start(name, server.address().port())?),
+            _ => Box::new(Python::start(name, [server.address().port(); 2])?),
         };
         // The first pass is a warmup.
         clients.run(self.time)?;
@@ -90,7 +90,7 @@ impl Run {
             add(Measure::cost("WAL thread", "% of CPU", 0), share);
         }
         if self.has_counts {
-            let counters = Counters::start(server.pid())?;
+            let counters = Counters::start(&[server.pid()])?;
             let operations = float(clients.run(self.time / 2)?.len() as u64);
             for (name, count) in counters.stop()? {
                 add(Measure::cost(name, "per operation", 2), count / operations);
@@ -133,7 +133,7 @@ fn log_thread_ns(pid: u32) -> Result<u64> {
 }
 
 /// Builds the library that delays syncs, and returns its path.
-fn build_slow_sync(delay: Duration, directory: &Path) -> Result<PathBuf> {
+pub(crate) fn build_slow_sync(delay: Duration, directory: &Path) -> Result<PathBuf> {
     let (source, library) = (directory.join("slow_sync.c"), directory.join("slow_sync.so"));
     std::fs::write(&source, include_str!("slow_sync.c"))?;
     let mut compiler = Command::new("cc");

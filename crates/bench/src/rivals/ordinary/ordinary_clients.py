@@ -1,4 +1,4 @@
-"""The pika and Paho clients of the ordinary workloads. Arguments: WORKLOAD PORT.
+"""The clients of the ordinary workloads. Arguments: WORKLOAD PUBLISHER_PORT CONSUMER_PORT.
 
 For each duration in seconds on standard input, the program repeats its operation for that long.
 It then prints one line with the latency of each operation, in microseconds.
@@ -17,7 +17,7 @@ import pika
 from paho.mqtt.client import Client
 from paho.mqtt.enums import CallbackAPIVersion
 
-HOST, PORT = "127.0.0.1", int(sys.argv[2])
+HOST, PORTS = "127.0.0.1", (int(sys.argv[2]), int(sys.argv[3]))
 TIMEOUT_S = 30
 PROPERTIES = pika.BasicProperties(
     delivery_mode=2, headers={f"header-{n}": f"value-{n}" for n in range(15)}
@@ -28,8 +28,8 @@ def bodies(size: int) -> Iterator[bytes]:
     return (b"%0*d" % (size, n) for n in itertools.count())
 
 
-def channel() -> Any:
-    opened = pika.BlockingConnection(pika.ConnectionParameters(HOST, PORT, heartbeat=0)).channel()
+def channel(port: int) -> Any:
+    opened = pika.BlockingConnection(pika.ConnectionParameters(HOST, port, heartbeat=0)).channel()
     opened.queue_declare("bench", durable=True)
     opened.basic_qos(prefetch_count=1)
     return opened
@@ -52,7 +52,7 @@ def subscribe(consumer: Any, queue: str, auto_ack: bool = False) -> Callable[[by
 
 
 def confirm() -> Iterator[None]:
-    publisher, consumer = channel(), channel()
+    publisher, consumer = map(channel, PORTS)
     publisher.confirm_delivery()
     receive = subscribe(consumer, "bench")
     for body in bodies(500):
@@ -62,7 +62,7 @@ def confirm() -> Iterator[None]:
 
 
 def rpc() -> Iterator[None]:
-    caller, server = channel(), channel()
+    caller, server = map(channel, PORTS)
     caller.queue_declare("replies", exclusive=True)
     request, reply = subscribe(server, "bench"), subscribe(caller, "replies", auto_ack=True)
     for body in bodies(8):
@@ -77,7 +77,7 @@ def rpc() -> Iterator[None]:
 
 
 def transactions() -> Iterator[None]:
-    client = channel()
+    client = channel(PORTS[0])
     client.tx_select()
     for body in bodies(500):
         client.basic_publish("", "bench", body, PROPERTIES)
@@ -89,18 +89,18 @@ def transactions() -> Iterator[None]:
         yield
 
 
-def mqtt(qos: int) -> Iterator[None]:
-    """At QoS 0, messages are retained. Otherwise, the sessions are persistent."""
+def mqtt(qos: int, *, retain: bool = False, count: int = 1) -> Iterator[None]:
+    """Sends `count` messages in each write. Above QoS 0, the sessions are persistent."""
     events: Counter[str | bytes] = Counter()
     clients: dict[Any, Client] = {}
-    for name in ("publisher", "subscriber"):
+    for name, port in zip(("publisher", "subscriber"), PORTS, strict=True):
         client = Client(CallbackAPIVersion.VERSION2, name, clean_session=qos == 0)
         client.username_pw_set("guest", "guest")
         client.on_connect = lambda *_: events.update(["connected"])
         client.on_subscribe = lambda *_: events.update(["subscribed"])
         client.on_publish = lambda *_: events.update(["published"])
-        client.on_message = lambda _, __, message: events.update([message.payload])
-        client.connect(HOST, PORT, keepalive=0)
+        client.on_message = lambda _, __, it: events.update([] if it.retain else [it.payload])
+        client.connect(HOST, port, keepalive=0)
         connection: Any = client.socket()
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         clients[connection] = client
@@ -116,9 +116,59 @@ def mqtt(qos: int) -> Iterator[None]:
     expect("connected", "connected")
     subscriber.subscribe("sensors/#", qos)
     expect("subscribed")
+    connection, numbered = publisher.socket(), enumerate(bodies(100))
+    while batch := list(itertools.islice(numbered, count)):
+        if count > 1:
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+        for number, body in batch:
+            publisher.publish(f"sensors/{number % 100}", body, qos, retain)
+        if count > 1:
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 0)
+        expect(*["published"] * count, *(body for _, body in batch))
+        yield
+
+
+class Nats:
+    """A connection to nats-server with one subscription."""
+
+    def __init__(self, port: int, subject: bytes) -> None:
+        self.socket = socket.create_connection((HOST, port), TIMEOUT_S)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.input = self.socket.makefile("rb")
+        self.socket.sendall(b'CONNECT {"verbose":false}\r\nSUB %s 1\r\nPING\r\n' % subject)
+        while not self.input.readline().startswith(b"PONG"):
+            pass
+        # The other servers learn of a subscription a little later.
+        time.sleep(0.1)
+
+    def publish(self, subjects: bytes, body: bytes) -> None:
+        self.socket.sendall(b"PUB %s %d\r\n%s\r\n" % (subjects, len(body), body))
+
+    def receive(self) -> tuple[bytes, bytes]:
+        """Returns the reply subject and the body of the next message."""
+        while not (line := self.input.readline()).startswith(b"MSG"):
+            assert line.startswith((b"PING", b"INFO")), line
+            self.socket.sendall(b"PONG\r\n")
+        *_, reply, size = line.split()
+        return reply, self.input.read(int(size) + 2)[:-2]
+
+
+def nats() -> Iterator[None]:
+    publisher, subscriber = Nats(PORTS[0], b"inbox"), Nats(PORTS[1], b"sensors.>")
     for number, body in enumerate(bodies(100)):
-        publisher.publish(f"sensors/{number % 100}", body, qos, retain=qos == 0)
-        expect("published", body)
+        publisher.publish(b"sensors.%d" % (number % 100), body)
+        assert subscriber.receive()[1] == body
+        yield
+
+
+def jetstream() -> Iterator[None]:
+    publisher, consumer = Nats(PORTS[0], b"inbox"), Nats(PORTS[1], b"d")
+    for body in bodies(500):
+        publisher.publish(b"bench inbox", body)
+        assert publisher.receive()[1].startswith(b'{"stream":')
+        reply, received = consumer.receive()
+        assert received == body
+        consumer.publish(reply, b"")
         yield
 
 
@@ -128,7 +178,13 @@ def main() -> None:
         "confirm-100": (confirm(), 0.01),
         "rpc": (rpc(), 0.0),
         "transactions": (transactions(), 0.0),
-        "retained": (mqtt(0), 0.0),
+        "confirm-50": (confirm(), 0.02),
+        "retained": (mqtt(0, retain=True), 0.0),
+        "retained-30": (mqtt(0, retain=True, count=30), 0.0),
+        "nats": (nats(), 0.0),
+        "jetstream": (jetstream(), 0.0),
+        "jetstream-50": (jetstream(), 0.02),
+        "qos0": (mqtt(0), 0.0),
         "qos1": (mqtt(1), 0.0),
         "qos2": (mqtt(2), 0.0),
     }[sys.argv[1]]

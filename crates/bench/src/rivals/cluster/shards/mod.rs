@@ -17,7 +17,7 @@ use courant_engine::partition::shard_of;
 use courant_load::figure::float;
 
 use super::Cluster as _;
-use super::own::Own;
+use super::own::{Own, Setup};
 use crate::rivals::server::binary;
 use client::Connection;
 use model::Roles;
@@ -207,7 +207,7 @@ struct Bench<'a> {
 impl<'a> Bench<'a> {
     fn start(plan: &Plan<'a>, binary: &Path, nodes: u16, shards: u16) -> Result<Self> {
         // A port that was free can be taken by an outgoing connection before its node starts.
-        let start = || Own::start_with(binary, plan.directory, nodes.into(), shards);
+        let start = || Own::start(Setup::new(binary, nodes.into(), shards), plan.directory);
         let cluster = start().or_else(|_| start())?;
         Ok(Self { plan: *plan, cluster, shards, queues: 0 })
     }
