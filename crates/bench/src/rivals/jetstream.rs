@@ -10,7 +10,8 @@ use serde_json::Value;
 use crate::rivals::durable::Durable;
 use crate::rivals::link::{Answers, Link, Question};
 
-pub(crate) const CONNECT: Question<'static> = (b"CONNECT {\"verbose\":false,\"pedantic\":false}\r\n", b"");
+pub(crate) const CONNECT: Question<'static> =
+    (b"CONNECT {\"verbose\":false,\"pedantic\":false}\r\n", b"");
 
 /// A stream `bench` in files with the server's defaults, which do not sync before they confirm.
 pub const JETSTREAM: Durable = Durable {

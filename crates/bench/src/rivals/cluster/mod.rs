@@ -105,7 +105,11 @@ fn start_columns(plan: &Plan<'_>) -> Result<Vec<Column>> {
     for (name, setup) in setups {
         let version = Command::new(setup.binary).arg("--version").output()?;
         let version = String::from_utf8_lossy(&version.stdout).trim().to_owned();
-        columns.push(Column { name, version, cluster: Box::new(Own::start(setup, plan.directory)?) });
+        columns.push(Column {
+            name,
+            version,
+            cluster: Box::new(Own::start(setup, plan.directory)?),
+        });
     }
     for name in plan.rivals {
         ensure!(RIVALS.contains(name), "{name} has no cluster workload: use {}", RIVALS.join(","));
@@ -139,7 +143,8 @@ pub fn compare(plan: &Plan<'_>) -> Result<Outcome> {
         eprintln!("round {} of {}", round + 1, plan.rounds);
         let is_wanted = |load| plan.loads.is_empty() || plan.loads.contains(&load);
         for (load, placement, title) in ROWS.into_iter().filter(|it| is_wanted(it.0)) {
-            for at in (0..columns.len()).map(|it| (it + round) % columns.len()).collect::<Vec<_>>() {
+            for at in (0..columns.len()).map(|it| (it + round) % columns.len()).collect::<Vec<_>>()
+            {
                 let Column { name, cluster, .. } = &mut columns[at];
                 let mut add = |measure, value| comparison.add(at, title, measure, value);
                 if let Err(error) = measure(plan, &mut **cluster, (load, placement), &mut add) {

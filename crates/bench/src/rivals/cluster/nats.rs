@@ -10,12 +10,12 @@ use courant_load::answered::{AnsweredPath, Parser};
 use courant_load::socket::Socket;
 use serde_json::{Value, json};
 
-use super::nodes::{NODES, Nodes, free_addresses, http_get};
 use super::Cluster;
 use super::loads::{Clients, Load, Placement};
+use super::nodes::{NODES, Nodes, free_addresses, http_get};
+use crate::rivals::jetstream::{CONNECT, JETSTREAM, request};
 use crate::rivals::link::{Answers, Link};
 use crate::rivals::protocol::NATS;
-use crate::rivals::jetstream::{CONNECT, JETSTREAM, request};
 
 /// The processes, and the client address of each. A server's name is its index.
 #[derive(Debug)]

@@ -54,7 +54,12 @@ fn write_secret(binary: &Path, directory: &Path) -> Result<PathBuf> {
     let error = String::from_utf8_lossy(&secret.stderr);
     ensure!(secret.status.success(), "`courant cluster secret` failed: {}", error.trim());
     let path = directory.join("secret");
-    File::options().write(true).create_new(true).mode(0o600).open(&path)?.write_all(&secret.stdout)?;
+    File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&path)?
+        .write_all(&secret.stdout)?;
     Ok(path)
 }
 
@@ -66,14 +71,16 @@ impl Own {
         let secret_file = write_secret(binary, nodes.directory())?;
         let peers: Vec<String> = free()?.iter().map(ToString::to_string).collect();
         let (native, amqp, mqtt, http) = (free()?, free()?, free()?, free()?);
-        let slow_sync = (!sync_delay.is_zero()).then(|| build_slow_sync(sync_delay, nodes.directory()));
+        let slow_sync =
+            (!sync_delay.is_zero()).then(|| build_slow_sync(sync_delay, nodes.directory()));
         let slow_sync = slow_sync.transpose()?;
         for (node, address) in peers.iter().enumerate() {
             let mut command = Command::new(binary);
             command.args(["serve", "--log", "error"]);
             // The audit log ignores the level, and would have a line for each queue.
             command.env("COURANT_AUDIT_FILE", nodes.directory().join(format!("audit-{node}")));
-            let all = [("--native", &native), ("--amqp", &amqp), ("--mqtt", &mqtt), ("--http", &http)];
+            let all =
+                [("--native", &native), ("--amqp", &amqp), ("--mqtt", &mqtt), ("--http", &http)];
             for (flag, listeners) in all {
                 command.arg(flag).arg(listeners[node].to_string());
             }

@@ -8,9 +8,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use super::nodes::{NODES, Nodes, free_addresses};
 use super::Cluster;
 use super::loads::{Clients, Load, Placement};
+use super::nodes::{NODES, Nodes, free_addresses};
 use crate::rivals::amqp::RABBITMQ_QUORUM;
 use crate::rivals::durable::DurablePeer;
 use crate::rivals::peer::{Place, port_mapper, rabbitmq_node, rabbitmq_script};
