@@ -19,6 +19,7 @@ const ADVICE: Record<string, string> = {
   "no-leader": "The Cluster page shows which nodes are offline.",
   "shard-unavailable": "The Cluster page shows which shards have no leader.",
   "cross-shard": "Names with a common prefix, such as shop/, are on one shard.",
+  ambiguous: "Search for the message, and select one of the results.",
   "declared-otherwise": "Choose another name.",
   "queue-exclusive": "Only that connection can use or delete it, until the connection is closed.",
   "queue-full":
@@ -32,7 +33,7 @@ const ADVICE: Record<string, string> = {
 /** A text that starts with any other word may start with a name, which must keep its case. */
 const FIRST_WORD =
   new RegExp("^(a|an|cannot|connection|exchange|invalid|message|namespace|no|queue|role|" +
-    "schedule|the|token|too|topic|user) ");
+    "schedule|several|the|token|too|topic|user) ");
 
 /** Returns the text to show for an error. */
 export function describe({ name = "", detail }: Failure): string {

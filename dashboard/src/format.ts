@@ -57,6 +57,14 @@ export function span(ms: number): string {
   return rest > 0 ? `${whole} ${rest} ${smaller}` : whole;
 }
 
+/** Formats the running time of a handler: 12 ms, 1.25 s, 2 min 5 s, 2 h 5 min. */
+export function duration(ms: number): string {
+  if (ms < 1000) return `${ms} ms`;
+  if (ms < 60_000) return `${Math.floor(ms / 10) / 100} s`;
+  const seconds = ms < 3_600_000 ? Math.floor(ms / 1000) % 60 : 0;
+  return seconds > 0 ? `${span(ms)} ${seconds} s` : span(ms);
+}
+
 /** Formats a local time, with the date unless it is today. */
 export function moment(ms: number): string {
   const day = new Date(ms).toDateString() === new Date().toDateString();

@@ -3,15 +3,37 @@ import type { HeaderValue, Listed, Message, QueuedMessage } from "./types.ts";
 import { holdsDeadLetters } from "./queue-role.ts";
 import { cause, sentence } from "./format.ts";
 import { valueText } from "./headers.ts";
+import { isMessagePack, unpack, type Unpacked } from "./msgpack.ts";
 
 /** Longer bodies are not reformatted. */
 const PRETTY_MAX = 1_000_000;
+/** The number of characters that are shown of a MessagePack body. */
+const UNPACKED_MAX = 100_000;
+/** The number of characters of a preview. */
+const PREVIEW_MAX = 300;
+/** The number of bytes from which the preview of a MessagePack body is decoded. */
+const PREVIEW_BYTES = 768;
 
-/** Returns the start of a body, on one line. */
-export function preview(message: Message): string {
-  const text = message.payload?.slice(0, 300).replaceAll(/\s+/g, " ").trim();
+/** Returns the start of a body, on one line. `size` is that of the whole body. */
+export function preview(message: Message, size: number): string {
+  const packed = isMessagePack(message.content_type) && bytesOf(message, PREVIEW_BYTES);
+  const decoded = packed && unpack(packed, packed.length < size, PREVIEW_MAX);
+  const start = decoded ? decoded.text : message.payload?.slice(0, PREVIEW_MAX);
+  const text = start?.replaceAll(/\s+/g, " ").trim();
   if (text) return text;
   return message.payload_base64 ? "(binary)" : "(empty)";
+}
+
+/** Decodes a body whose content type is MessagePack. Returns null if it is not, or is invalid. */
+export function unpacked(message: Message, isCut: boolean): Unpacked | null {
+  return isMessagePack(message.content_type) ? unpack(bytesOf(message), isCut, UNPACKED_MAX) : null;
+}
+
+/** Returns up to `max` bytes of a body. A binary body arrives as text if it is valid UTF-8. */
+function bytesOf({ payload, payload_base64 }: Message, max = Infinity): Uint8Array {
+  if (!payload_base64) return new TextEncoder().encode(payload?.slice(0, max)).subarray(0, max);
+  const binary = atob(payload_base64.slice(0, Math.ceil(max / 3) * 4));
+  return new Uint8Array(Math.min(binary.length, max)).map((_, at) => binary.charCodeAt(at));
 }
 
 /** Indents JSON and leaves other text alone. Only whitespace changes, so numbers stay exact. */
@@ -111,6 +133,11 @@ const ID = new RegExp(`^(?!0)([${DIGITS}]{1,16})(\\.[${DIGITS}]{1,13})?$`);
 /** Returns the ID if the text has the form of one. A consumer's ID also has a lease. */
 export function idIn(text: string): string | null {
   return ID.exec(text.toLowerCase())?.[1] ?? null;
+}
+
+/** Returns the deduplication key in `key:KEY`, which the broker accepts in place of an ID. */
+export function dedupKeyIn(text: string): string | null {
+  return /^key:(.+)$/s.exec(text)?.[1] ?? null;
 }
 
 /**

@@ -73,12 +73,25 @@ export interface MessageEvent {
   reason: string;
 }
 
+/** The details that a consumer has sent with a nack or a reject. */
+export interface Failure {
+  time?: number;
+  queue?: string;
+  reason?: string;
+  stack: string;
+  host: string;
+  duration_ms?: number;
+}
+
 export interface MessageStatus {
   state: string;
   copies: Listed[];
   events: MessageEvent[];
-  /** The time back to which the broker remembers events. */
+  /** The time back to which the broker remembers outcomes. */
   since: number;
+  published?: number;
+  /** Oldest first. */
+  failures?: Failure[];
   result: Listed | null;
 }
 

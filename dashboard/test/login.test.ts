@@ -119,6 +119,26 @@ test("the late rejection of a wrong password does not undo a later login", async
   await leave(reader);
 });
 
+test("each row of figures on the overview is labeled with its scope", async () => {
+  const scopes = {
+    ann: "Publish rate in all namespaces, other rates in this namespace",
+    bob: "Rates in this namespace",
+  };
+  for (const [user, rates] of Object.entries(scopes)) {
+    const reader = await logIn(user, "secret");
+    await reader.reads("Longest queues");
+    const rows = await reader.page.locator(".figures").evaluateAll((all) => all.map((row) =>
+      [row.previousElementSibling?.textContent, row.querySelector("dt")?.innerText]));
+    assert.deepEqual(rows, [[rates, "Publish rate"], ["Messages in this namespace", "Ready"]]);
+    if (user === "ann") {
+      await reader.reads("Messages per second in all namespaces");
+      await reader.reads("Queued messages in all namespaces");
+    }
+    await reader.shoot(`overview-scopes-${user}`);
+    await leave(reader);
+  }
+});
+
 test("a user who may only inspect some names sees those, and no actions", async () => {
   const reader = await logIn("bob", "secret");
   await reader.click(reader.link("Queues"));

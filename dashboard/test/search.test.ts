@@ -74,7 +74,7 @@ test("an order is found, its failure is read, and it is retried", async () => {
   await reader.reads(`Message ${id}`);
   await reader.reads("Last failure: maximum attempts reached: card declined");
   await reader.reads("gateway timeout");
-  await reader.reads(/remembers events back to .*\d:\d\d/);
+  await reader.reads(/remembers outcomes back to .*\d:\d\d/);
   await reader.isUsable();
   await reader.shoot("timeline");
   await reader.click(reader.button("Retry now"));

@@ -1,8 +1,10 @@
 /** The properties, headers and body of a message. All of them are rendered as plain text. */
 import type { JSX } from "preact";
+import { useMemo } from "preact/hooks";
 import type { Message } from "../types.ts";
 import { valueText, writeValue } from "../headers.ts";
-import { hexadecimal, ownHeaders, pretty } from "../message.ts";
+import { hexadecimal, ownHeaders, pretty, sizeOf, unpacked } from "../message.ts";
+import { isMessagePack } from "../msgpack.ts";
 import { bytes } from "../format.ts";
 
 /** A list of labels and values. Empty values are omitted. */
@@ -16,11 +18,16 @@ export function Pairs({ of }: { of: Record<string, string | null | undefined> })
   );
 }
 
-export function Content({ of }: { of: Message }): JSX.Element {
+interface ContentProps {
+  of: Message;
+  /** True if `of` has only the start of the body. */
+  isCut: boolean;
+}
+
+export function Content({ of, isCut }: ContentProps): JSX.Element {
   // The broker keeps these two AMQP properties as headers.
   const { "amqp-message-id": id, "amqp-type": type, ...others } = ownHeaders(of);
   const headers = Object.entries(others);
-  const binary = of.payload_base64 ? atob(of.payload_base64) : null;
   return (
     <>
       <Pairs of={{
@@ -44,12 +51,32 @@ export function Content({ of }: { of: Message }): JSX.Element {
           ))}
         </dl>
       )}
-      {binary !== null && (
-        <p class="hint">Binary body ({bytes(binary.length)}), shown in hexadecimal:</p>
-      )}
-      <pre class="body" tabIndex={0}>
-        {binary === null ? pretty(of.payload ?? "") || "(empty)" : hexadecimal(binary)}
-      </pre>
+      <Body of={of} isCut={isCut} />
     </>
   );
+}
+
+function Body({ of, isCut }: ContentProps): JSX.Element {
+  const { note, text, isLimited } =
+    useMemo(() => format(of, isCut), [of.payload, of.payload_base64, of.content_type, isCut]);
+  return (
+    <>
+      {note && <p class="hint">{note}</p>}
+      <pre class="body" tabIndex={0}>{text || "(empty)"}</pre>
+      {isLimited
+        ? <p class="hint">The body is too large or too deeply nested to be shown in full.</p>
+        : isCut && <p class="hint">Only the first {bytes(sizeOf(of))} of the body is shown.</p>}
+    </>
+  );
+}
+
+function format(of: Message, isCut: boolean): { note: string; text: string; isLimited?: boolean } {
+  const decoded = unpacked(of, isCut);
+  if (decoded) return { note: "Decoded from MessagePack:", ...decoded };
+  const size = sizeOf(of);
+  const invalid =
+    isMessagePack(of.content_type) && size > 0 ? "The body is not valid MessagePack. " : "";
+  if (!of.payload_base64) return { note: invalid, text: pretty(of.payload ?? "") };
+  const note = `${invalid}Binary body (${bytes(size)}), shown in hexadecimal:`;
+  return { note, text: hexadecimal(atob(of.payload_base64)) };
 }

@@ -31,7 +31,7 @@ export function Details({ one, then, isOnTimeline }: DetailsProps): JSX.Element 
   // For a ready message, the explanation would only repeat that of the queue.
   const isHeld = ["delayed", "blocked", "delivered"].includes(state);
   const isEditable = ["ready", "blocked", "dead"].includes(state);
-  const shown = sizeOf(one.message);
+  const isCut = !whole && sizeOf(one.message) < (one.bytes ?? 0);
   return (
     <div class="details">
       <div class="buttons start">
@@ -45,10 +45,8 @@ export function Details({ one, then, isOnTimeline }: DetailsProps): JSX.Element 
       </div>
       {isHeld && <Explanation key={`${state} ${one.deliveries}`} of={one} />}
       <Pairs of={facts(one)} />
-      <Content of={{ ...one.message, payload_base64: null, ...(whole ?? one).message }} />
-      {!whole && shown < (one.bytes ?? 0) && (
-        <p class="hint">Only the first {bytes(shown)} of the body is shown.</p>
-      )}
+      <Content of={{ ...one.message, payload_base64: null, ...(whole ?? one).message }}
+        isCut={isCut} />
     </div>
   );
 }

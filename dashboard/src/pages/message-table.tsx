@@ -98,7 +98,7 @@ function Cells({ one, outcome, mode, isOpen, toggle }: CellsProps): JSX.Element 
   const size = one.bytes ?? sizeOf(one.message);
   const timeline = link(["messages", one.first_id ?? one.id]);
   const time = one.enqueued ? moment(one.enqueued) : "–";
-  const body = <code>{preview(one.message)}</code>;
+  const body = <code>{preview(one.message, size)}</code>;
   const state = outcome ? <Tag>{outcome}</Tag> : (
     <>{stateName(one.state)}{one.failed > 0 && <Tag isBad>{exact(one.failed)} failed</Tag>}</>
   );

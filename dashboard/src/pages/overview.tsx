@@ -109,8 +109,13 @@ function Figures({ overview }: { overview: Overview }): JSX.Element {
   const { data, problem } = usePolled("outcomes", outcomes, 5000);
   const perMinute = problem ? undefined : data?.counters;
   const failed = perMinute?.failed;
+  // A user who receives the disk figures also receives the publish rate of the whole broker.
+  const scope = overview.disk
+    ? "Publish rate in all namespaces, other rates in this namespace"
+    : "Rates in this namespace";
   return (
     <>
+      <p class="hint">{scope}</p>
       <dl class="figures">
         <Figure label="Publish rate"><Rate of={rates.published} /></Figure>
         <Figure label="Ack rate"><Rate of={perMinute && perMinute.acked / 60} /></Figure>

@@ -5,7 +5,7 @@ import { Empty, Field, Page, Problem } from "../components.tsx";
 import { statusOf, useScan, type Query, type Scan } from "../find.ts";
 import { exact, plural } from "../format.ts";
 import { useLive, usePolled } from "../live.ts";
-import { idIn } from "../message.ts";
+import { dedupKeyIn, idIn } from "../message.ts";
 import { link, type Route } from "../route.ts";
 import type { Overview } from "../types.ts";
 import { useMay, useMayAll } from "../user.ts";
@@ -89,11 +89,13 @@ export function SearchPage({ route }: { route: Route }): JSX.Element {
 function Results({ query }: { query: Query }): JSX.Element {
   const scan = useScan(query);
   const all = useLive<Overview>(useMayAll("consume") && !query.queue ? "overview" : null, 0).data;
-  const id = !query.by || query.by === "id" ? idIn(query.text) : null;
+  const key = dedupKeyIn(query.text);
+  const id = !query.by || query.by === "id" ? (key ? query.text : idIn(query.text)) : null;
   const isEmpty = scan.phase === "done" && scan.items.length === 0;
-  // The broker may remember the outcome of an ID. Many order numbers look like IDs, and looking up
-  // an unknown one takes another scan, so this waits until nothing else has matched.
-  const status = usePolled(isEmpty ? id : null, (end) => statusOf(id ?? "", end), 0).data;
+  // The broker may remember the outcome of an ID. Many order numbers look like IDs, so this waits
+  // until nothing else has matched, unless the text names a key.
+  const wanted = id && (isEmpty || key) ? encodeURIComponent(id) : null;
+  const status = usePolled(wanted, (end) => statusOf(id ?? "", end), 0).data;
   const timeline = link(["messages", id ?? ""]);
   const total = all ? all.ready + all.delayed + all.open : 0;
   return (
@@ -102,13 +104,15 @@ function Results({ query }: { query: Query }): JSX.Element {
       {scan.items.length > 0 && <MessageTable of={scan.items} mode="search" />}
       {status && status.state !== "unknown" ? (
         <p class="callout breakable">
-          <code>{id}</code> is a message ID. {summary(status)}{" "}
+          <code>{key ?? id}</code> is a {key ? "deduplication key" : "message ID"}.{" "}
+          {summary(status)}{" "}
           <a href={timeline}>View its timeline</a>
         </p>
       ) : (
-        <p class={isEmpty ? "" : "hint"}>
-          A message that has left its queue can be found only by its ID.{" "}
-          {id && <a href={timeline}>Look up {id} as a message ID</a>}
+        <p class={isEmpty ? "breakable" : "breakable hint"}>
+          A message that has left its queue can be found only by its ID, or by its deduplication key
+          as <code>key:KEY</code>.{" "}
+          {id && <a href={timeline}>Look up {id}{!key && " as a message ID"}</a>}
         </p>
       )}
     </>
