@@ -247,3 +247,12 @@ def test_the_package_does_not_import_django(broker: Broker) -> None:
     source = "import sys, courant, courant.aio; assert 'django' not in sys.modules"
     with program(source, broker.url) as process:
         assert process.wait(DEADLINE) == 0
+
+
+def test_the_returned_key_addresses_the_job(run: Run) -> None:
+    run("""
+with atomic():
+    keys = [publish_on_commit(queue, 1, dedup=key) for key in (None, None, 0, queue.encode())]
+assert keys[2:] == ["key:0", f"key:{queue}"] and ready() == 4
+assert all(client().cancel(key, queue) for key in keys) and ready() == 0
+""")

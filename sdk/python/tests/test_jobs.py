@@ -238,3 +238,14 @@ def test_closing_the_client_ends_the_wait(app: courant.Client, queue: str) -> No
         wait_for(lambda: app._session._sleepers)
         app.close()
         assert isinstance(waiting.exception(DEADLINE), courant.ClosedError)
+
+
+def test_a_result_follows_the_job_that_its_key_had(app: courant.Client, queue: str) -> None:
+    id = app.publish(queue, "old", dedup=queue).id
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(app.result, f"key:{queue}", DEADLINE)
+        wait_for(lambda: app._session._sleepers)
+        app.cancel(id)
+        app.publish(queue, "new", dedup=queue)
+        with pytest.raises(courant.NoResultError, match=f"job key:{queue} .* canceled"):
+            waiting.result()

@@ -1,5 +1,6 @@
 """How the test broker finds its binary, and when it regards a queue as drained."""
 
+import asyncio
 import os
 import sys
 from pathlib import Path
@@ -8,7 +9,8 @@ import pytest
 from conftest import DEADLINE, wait_for
 
 import courant
-from courant.errors import ConfigError, ConnectionFailedError, TimedOutError
+import courant.aio
+from courant.errors import BrokerError, ConfigError, ConnectionFailedError, TimedOutError
 from courant.testing import Broker
 
 
@@ -38,7 +40,7 @@ def test_search_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     installed = site / "courant_server-0.5.0.dist-info"
     installed.mkdir(parents=True)
     (installed / "RECORD").write_text("../../../bin/courant-server,,\n../../../bin/courant,,\n")
-    monkeypatch.syspath_prepend(site)
+    sys.path.insert(0, str(site))
     with pytest.raises(ConnectionFailedError, match="ran bin"):
         Broker()
 
@@ -66,3 +68,28 @@ def test_drain_waits_for_a_dead_letter(broker: Broker, app: courant.Client, queu
     app.purge(f"{queue}/dead")
     broker.drain(queue, DEADLINE)
     assert app.stats(f"{queue}/dead").ready == 1
+
+
+def test_arguments_replace_the_defaults(tmp_path: Path) -> None:
+    with Broker("--data", str(tmp_path), "--http-address=127.0.0.1:0") as broker:
+        process = broker._process
+        broker.start()
+        assert broker._process is process
+    assert list(tmp_path.iterdir())
+
+
+def test_async_code_can_use_the_blocking_helpers() -> None:
+    async def token() -> str:
+        return "wrong"
+
+    async def handler(_: object) -> None:
+        pass
+
+    async def close() -> None:
+        broker.close()
+
+    with Broker() as broker:
+        with pytest.raises(BrokerError, match="bad-credentials"):
+            broker.jobs("queue:q", client=courant.aio.Client(broker.url, token_source=token))
+        broker.call(handler, b"")
+        asyncio.run(close())

@@ -1,5 +1,6 @@
 """The test broker's `advance` and `deliver_twice`."""
 
+import time
 from collections.abc import Iterator
 from datetime import timedelta
 
@@ -8,6 +9,7 @@ from conftest import DEADLINE
 
 import courant
 from courant import Message
+from courant._core import outcomes
 from courant.errors import BrokerError, ConfigError
 from courant.testing import Broker
 
@@ -100,3 +102,26 @@ def test_arguments_replace_test_mode() -> None:
         broker.advance(1)
         with pytest.raises(ConfigError, match="duration must be 0 or more"):
             broker.advance(-1)
+
+
+def test_a_second_delivery_does_not_wait_for_a_sync(
+    broker: Broker, app: courant.Client, queue: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(outcomes, "SYNC_PAUSE", 0.5)
+    broker.deliver_twice()
+    for number in range(20):
+        app.publish(queue, number)
+    start = time.monotonic()
+    assert broker.run_all({queue: lambda _: None}) == 40
+    assert time.monotonic() - start < 19 * 0.5
+
+
+def test_the_acks_of_run_all_survive_a_kill(
+    broker: Broker, app: courant.Client, queue: str
+) -> None:
+    for number in range(20):
+        app.publish(queue, number)
+    broker.run_all({queue: lambda _: None})
+    broker.kill()
+    broker.start()
+    assert states(broker, queue) == []

@@ -368,3 +368,27 @@ def test_a_timeout_at_a_blocking_queue_is_not_a_failed_attempt(
         worker.start(TIMEOUT)
         worker.send("app.publish('queue:blocking', 'result')")
         wait_for(lambda: app.stats(worker.queue).delayed == 1)
+
+
+def test_a_child_that_ignores_a_cancel_is_killed(worker: Running) -> None:
+    worker.start()
+    id = worker.app.publish(worker.queue, f"{PIDS}; hold_gil(600)", ordering="k").id
+    child = worker.pids()[0]
+    worker.app.publish(worker.queue, "say('next')", ordering="k")
+    assert worker.app.cancel(id)
+    assert worker.line() == "next"
+    assert has_ended(child)
+    assert [each.event for each in worker.app.job_status(id).events] == ["canceled"]
+
+
+def test_a_child_reports_its_traceback(worker: Running) -> None:
+    worker.start()
+    id = worker.app.publish(worker.queue, "time.sleep(0.05); raise OSError from KeyError(7)").id
+    worker.drain()
+    (failure,) = worker.app.job_status(id).failures
+    assert (f"queue:{failure.queue}", failure.reason) == (worker.queue, "OSError")
+    assert failure.stack.startswith("KeyError: 7")
+    assert "in job" in failure.stack
+    assert "run_handler" not in failure.stack
+    assert failure.duration
+    assert 0.05 <= failure.duration.total_seconds() < DEADLINE

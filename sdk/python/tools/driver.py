@@ -1,9 +1,11 @@
 """The blocking driver for the shared scenarios. See sdk/runner/README.md."""
 
+import atexit
 import json
 import sys
 import time
-from typing import Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
 
 import courant
 from driver_format import (
@@ -15,6 +17,7 @@ from driver_format import (
     end_action,
     failure,
     is_skipped,
+    job_status,
     message_arguments,
     numbered,
     publisher_options,
@@ -25,6 +28,9 @@ from driver_format import (
     totals,
     worker_options,
 )
+
+if TYPE_CHECKING:
+    from courant.testing import Broker
 
 
 def middleware(layer: Fields) -> courant.Middleware:
@@ -41,6 +47,7 @@ class Driver:
 
     app: courant.Client
     buffered: courant.Publisher
+    broker: "Broker"
 
     def connect(self, command: Fields) -> None:
         if "config" in command:
@@ -82,10 +89,7 @@ class Driver:
         self.buffered.flush()
         return totals(self.buffered)
 
-    def work(self, command: Fields) -> None:
-        layers = [middleware(layer) for layer in command.get("middleware", [])]
-
-        @self.app.worker(command["from"], middleware=layers, **worker_options(command))
+    def _handler(self, command: Fields) -> Callable[..., None]:
         def handle(_: Any, message: courant.Message) -> None:
             action = action_for(command, message)
             try:
@@ -110,11 +114,16 @@ class Driver:
                 self.app.complete(message, action["complete"], content_type=courant.JSON)
             end_action(action)
 
+        return handle
+
+    def work(self, command: Fields) -> None:
+        layers = [middleware(layer) for layer in command.get("middleware", [])]
+        register = self.app.worker(command["from"], middleware=layers, **worker_options(command))
+        register(self._handler(command))
         self.app.run()
 
     def status(self, command: Fields) -> Fields:
-        status = self.app.job_status(command["id"])
-        return {"state": status.state, "events": [each.event for each in status.events]}
+        return job_status(self.app.job_status(command["id"]))
 
     def cancel(self, command: Fields) -> Fields:
         return {"canceled": self.app.cancel(command["id"])}
@@ -144,6 +153,36 @@ class Driver:
     def explain(self, command: Fields) -> Fields:
         findings = self.app.explain(command["to"])
         return {"sentences": [finding.sentence for finding in findings]}
+
+    def test_broker(self, _: Fields) -> None:  # noqa: PT019
+        from courant.testing import Broker  # noqa: PLC0415 - It would slow down every start.
+
+        self.broker = Broker()
+        atexit.register(self.broker.close)
+        self.app = courant.connect(self.broker.url)
+
+    def test_jobs(self, command: Fields) -> Fields:
+        jobs = self.broker.jobs(command["to"])
+        return {"jobs": [{"data": job.data, "state": job.state} for job in jobs]}
+
+    def test_advance(self, command: Fields) -> None:
+        self.broker.advance(command["ms"] / 1000)
+
+    def test_deliver_twice(self, _: Fields) -> None:  # noqa: PT019
+        self.broker.deliver_twice()
+
+    def test_run_all(self, command: Fields) -> Fields:
+        try:
+            return {"count": self.broker.run_all({command["from"]: self._handler(command)})}
+        except RuntimeError as error:
+            return {"raised": str(error)}
+
+    def test_call(self, command: Fields) -> Fields:
+        try:
+            self.broker.call(self._handler(command), command["json"])
+        except RuntimeError as error:
+            return {"raised": str(error)}
+        return {}
 
 
 def main() -> None:

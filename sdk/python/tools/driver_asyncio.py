@@ -1,10 +1,12 @@
 """The asyncio driver for the shared scenarios. See sdk/runner/README.md."""
 
 import asyncio
+import atexit
 import json
 import sys
 import time
-from typing import Any
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any
 
 import courant.aio
 from driver_format import (
@@ -16,6 +18,7 @@ from driver_format import (
     end_action,
     failure,
     is_skipped,
+    job_status,
     message_arguments,
     numbered,
     publisher_options,
@@ -26,6 +29,9 @@ from driver_format import (
     totals,
     worker_options,
 )
+
+if TYPE_CHECKING:
+    from courant.testing import Broker
 
 
 def middleware(layer: Fields) -> courant.Middleware:
@@ -42,6 +48,7 @@ class Driver:
 
     app: courant.aio.Client
     buffered: courant.aio.Publisher
+    broker: "Broker"
 
     async def connect(self, command: Fields) -> None:
         if "config" in command:
@@ -83,12 +90,9 @@ class Driver:
         await self.buffered.flush()
         return totals(self.buffered)
 
-    async def work(self, command: Fields) -> None:
-        layers = [middleware(layer) for layer in command.get("middleware", [])]
-
+    def _handler(self, command: Fields) -> Callable[..., Awaitable[None]]:
         tasks: list[asyncio.Task[courant.Confirm]] = []
 
-        @self.app.worker(command["from"], middleware=layers, **worker_options(command))
         async def handle(_: Any, message: courant.Message) -> None:
             action = action_for(command, message)
             if "detach" in action:
@@ -115,11 +119,16 @@ class Driver:
                 await self.app.complete(message, action["complete"], content_type=courant.JSON)
             end_action(action)
 
+        return handle
+
+    async def work(self, command: Fields) -> None:
+        layers = [middleware(layer) for layer in command.get("middleware", [])]
+        register = self.app.worker(command["from"], middleware=layers, **worker_options(command))
+        register(self._handler(command))
         await self.app.run()
 
     async def status(self, command: Fields) -> Fields:
-        status = await self.app.job_status(command["id"])
-        return {"state": status.state, "events": [each.event for each in status.events]}
+        return job_status(await self.app.job_status(command["id"]))
 
     async def cancel(self, command: Fields) -> Fields:
         return {"canceled": await self.app.cancel(command["id"])}
@@ -149,6 +158,37 @@ class Driver:
     async def explain(self, command: Fields) -> Fields:
         findings = await self.app.explain(command["to"])
         return {"sentences": [finding.sentence for finding in findings]}
+
+    async def test_broker(self, _: Fields) -> None:  # noqa: PT019
+        from courant.testing import Broker  # noqa: PLC0415 - It would slow down every start.
+
+        self.broker = Broker()
+        atexit.register(self.broker.close)
+        self.app = await courant.aio.connect(self.broker.url)
+
+    async def test_jobs(self, command: Fields) -> Fields:
+        jobs = self.broker.jobs(command["to"])
+        return {"jobs": [{"data": job.data, "state": job.state} for job in jobs]}
+
+    async def test_advance(self, command: Fields) -> None:
+        self.broker.advance(command["ms"] / 1000)
+
+    async def test_deliver_twice(self, _: Fields) -> None:  # noqa: PT019
+        self.broker.deliver_twice()
+
+    async def test_run_all(self, command: Fields) -> Fields:
+        handlers = {command["from"]: self._handler(command)}
+        try:
+            return {"count": await self.broker.run_all_async(handlers)}
+        except RuntimeError as error:
+            return {"raised": str(error)}
+
+    async def test_call(self, command: Fields) -> Fields:
+        try:
+            await self.broker.call_async(self._handler(command), command["json"])
+        except RuntimeError as error:
+            return {"raised": str(error)}
+        return {}
 
 
 async def main() -> None:

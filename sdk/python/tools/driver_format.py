@@ -7,7 +7,7 @@ import signal
 import sys
 import threading
 from collections.abc import Iterator
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import courant
@@ -109,6 +109,16 @@ def received(message: courant.Message) -> Fields:
     if len(message.payload) > 1024:
         return fields | {"intact": message.payload == _pattern(len(message.payload))}
     return fields | {"hex": message.payload.hex()}
+
+
+def job_status(status: courant.JobStatus) -> Fields:
+    fields: Fields = {"state": status.state, "events": [each.event for each in status.events]}
+    if status.failures:
+        last = status.failures[-1]
+        ms = None if last.duration is None else last.duration // timedelta(milliseconds=1)
+        texts = {name: getattr(last, name) for name in ("reason", "stack", "host")}
+        fields["failure"] = texts | {"duration_ms": ms}
+    return fields
 
 
 def failure(error: courant.CourantError) -> Fields:

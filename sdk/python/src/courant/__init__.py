@@ -35,7 +35,16 @@ from .errors import (
 from .message import Confirm, Message, MessageOptions, PublishOptions
 from .options import ClientOptions, PublisherOptions, Tracer, WorkerOptions
 from .settings import QueueSettings
-from .stats import Binding, ExchangeStats, Finding, JobCopy, JobEvent, JobStatus, QueueStats
+from .stats import (
+    Binding,
+    ExchangeStats,
+    Finding,
+    JobCopy,
+    JobEvent,
+    JobFailure,
+    JobStatus,
+    QueueStats,
+)
 from .webhook import Webhook, verify_webhook
 
 if TYPE_CHECKING:
@@ -76,6 +85,7 @@ __all__ = [
     "HeaderValue",
     "JobCopy",
     "JobEvent",
+    "JobFailure",
     "JobStatus",
     "Message",
     "MessageOptions",

@@ -11,6 +11,7 @@ import contextvars
 import inspect
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Protocol, TypeVar
 
 from ._core.base import BaseClient
@@ -66,13 +67,21 @@ class PrivateLoop:
 
     def close(self) -> None:
         loop, self._loop = self._loop, None
-        if loop:
-            for task in (tasks := asyncio.all_tasks(loop)):
-                task.cancel()
-            if tasks:
-                loop.run_until_complete(asyncio.wait(tasks))
-            loop.run_until_complete(loop.shutdown_asyncgens())
-            loop.close()
+        if loop and asyncio._get_running_loop():
+            # A thread cannot run two loops.
+            with ThreadPoolExecutor(1) as thread:
+                thread.submit(_shut_down, loop).result()
+        elif loop:
+            _shut_down(loop)
+
+
+def _shut_down(loop: asyncio.AbstractEventLoop) -> None:
+    for task in (tasks := asyncio.all_tasks(loop)):
+        task.cancel()
+    if tasks:
+        loop.run_until_complete(asyncio.wait(tasks))
+    loop.run_until_complete(loop.shutdown_asyncgens())
+    loop.close()
 
 
 class Runner(ABC):

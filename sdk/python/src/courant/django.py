@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import logging
 import sys
+import uuid
 from collections import deque
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -54,14 +55,19 @@ def publish_on_commit(
     using: str | None = None,
     timeout: Duration | None = None,
     **options: Unpack[PublishOptions],
-) -> None:
+) -> str:
     """Publishes a message after the transaction of the database `using` has committed.
 
     The message is validated and encoded now, and discarded if the transaction or savepoint rolls
     back. A transaction's messages are sent together, even if another `on_commit` callback raises.
     A failed send is logged, and a crash after the commit loses the message. Outside a transaction,
     this publishes at once and raises the errors of `Client.publish`.
+
+    Returns `key:KEY`, which `job_status`, `cancel` and `result` accept once the message is sent.
+    KEY is the `dedup` option, whose default here is a random key.
     """
+    if (key := options.get("dedup")) is None:
+        key = options["dedup"] = uuid.uuid4().hex
     app = client()
     limit, item = app._limit(timeout), publishing.encode(app._settings, to, value, options)
     connection = transaction.get_connection(using)
@@ -70,6 +76,7 @@ def publish_on_commit(
         connection.on_commit(_Send(app, limit, [(to, item)]))
     else:
         connection.on_commit(lambda: app._run(publishing.publish(app._session, item), limit))
+    return "key:" + (key.decode(errors="replace") if isinstance(key, bytes) else str(key))
 
 
 def _run_callbacks(connection: Any) -> None:

@@ -114,6 +114,8 @@ class Message:
     _expires = _started = 0.0
     #: The handler may have stopped early, so its outcome must not be applied to a redelivery.
     _is_void = False
+    #: The broker has reported that the job was canceled.
+    _is_job_canceled = False
     #: A transaction has acked the message.
     _is_committed = False
     #: A commit by `complete` has ended with an unknown outcome.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +84,21 @@ class JobEvent:
 
 
 @dataclass(frozen=True, slots=True)
+class JobFailure:
+    """The details of a failed attempt. `stack` and `host` are empty if the worker sent none."""
+
+    time: datetime | None
+    queue: str
+    reason: str
+    #: The error with its stack trace and its causes, shortened to about 4 KB.
+    stack: str
+    #: The worker's host name.
+    host: str
+    #: How long the handler ran.
+    duration: timedelta | None
+
+
+@dataclass(frozen=True, slots=True)
 class JobStatus:
     """The state and history of a job. A newer broker can add states and events."""
 
@@ -95,3 +110,5 @@ class JobStatus:
     events: tuple[JobEvent, ...]
     #: The broker remembers outcomes back to this time.
     since: datetime
+    #: Oldest first.
+    failures: tuple[JobFailure, ...] = ()

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import inspect
 import os
 import re
 import shutil
@@ -126,15 +128,17 @@ class Broker:
         return f"courant://{self.address}"
 
     def start(self) -> None:
-        """Starts the broker again after `kill`, with the same port and data."""
+        """Starts the broker again after `kill`, with the same port and data, unless it runs."""
+        if self._process and self._process.poll() is None:
+            return
+        self.kill()
         log_path = Path(self._directory.name, "broker.log")
-        listeners = ["--native", self.address]
-        for protocol in ("--http", "--amqp", "--mqtt"):
-            if protocol not in self._arguments:
-                listeners += [protocol, "off"]
+        given = {each.partition("=")[0].removesuffix("-address") for each in self._arguments}
+        defaults = {"--data": "data", "--http": "off", "--amqp": "off", "--mqtt": "off"}
+        flags = [f"{flag}={value}" for flag, value in defaults.items() if flag not in given]
         with log_path.open("w") as log:
             process = self._process = subprocess.Popen(
-                [self._binary, "serve", "--data", "data", *listeners, *self._arguments],
+                [self._binary, "serve", "--native", self.address, *flags, *self._arguments],
                 cwd=self._directory.name,
                 env={k: v for k, v in os.environ.items() if not k.startswith("COURANT_")},
                 stdin=subprocess.DEVNULL,
@@ -151,6 +155,7 @@ class Broker:
                     return
         finally:
             watchdog.cancel()
+        self.kill()
         raise ConnectionFailedError(f"the broker did not start: {log_path.read_text().strip()}")
 
     def drain(self, queue: str, timeout: float = 30) -> None:
@@ -274,6 +279,11 @@ class Broker:
         if model:
             client.config = model.config
             client._settings = replace(model._settings, addresses=client._settings.addresses)
+            source = model._settings.token_source
+            if cls is Client and inspect.iscoroutinefunction(source):
+                # A blocking connection calls its token source on a thread of its own.
+                login = model._settings.login | {"token": lambda: asyncio.run(source())}
+                client._settings = replace(client._settings, login=login)
         return client
 
     @contextlib.asynccontextmanager
@@ -296,7 +306,10 @@ class Broker:
         await runner.open()
         try:
             await runner.run(runner.session.connect())
-            yield runner
+            try:
+                yield runner
+            finally:
+                await runner.run(runner.consumer.synced())
         finally:
             await runner.close()
 
@@ -322,10 +335,11 @@ class Broker:
                 failure = await runner.handle(message)
                 return await _outcome(runner, message) if failure is None else failure
             finally:
-                for name in (queue, f"{queue}/results", f"{queue}/dead"):
-                    # An error here would hide that of the handler.
-                    with contextlib.suppress(CourantError):
-                        await runner.run(admin.delete(session, name, None, False, False))
+                # An error here would hide that of the handler.
+                with contextlib.suppress(CourantError):
+                    for name in (queue, f"{queue}/results", f"{queue}/dead"):
+                        with contextlib.suppress(BrokerError):
+                            await runner.run(admin.delete(session, name, None, False, False))
 
     async def _run_all(
         self,
@@ -363,12 +377,12 @@ class Broker:
     def kill(self) -> None:
         """Kills the broker, as in a crash."""
         if self._process:
-            self._process.kill()
-            self._process.communicate()
+            with self._process as process:
+                process.kill()
             self._process = None
 
     def close(self) -> None:
-        """Kills the broker and deletes its data."""
+        """Kills the broker and deletes its temporary directory."""
         try:
             self._loop.close()
         finally:

@@ -2,6 +2,9 @@
 
 A handler is tied to its message's ID, not to one delivery. It continues for one lease after the
 connection is lost, and a redelivery takes the place of its delivery instead of starting a copy.
+
+The delivery of a canceled job keeps its ordering key until the worker responds to it. The worker
+therefore extends a withdrawn delivery until its handler has ended, and then releases it.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ from ..errors import (
 )
 from ..message import Message, received
 from ..options import WorkerOptions, check_names, integer, positive
-from . import handlers, middleware, outcomes, wire
+from . import details, handlers, middleware, outcomes, wire
 from .calls import Call, Condition, Flow
 from .outcomes import ACK, Outcome, Outcomes
 from .outputs import BLOCKED_ERRORS, FULL_ERRORS, TROUBLE_DELAY_MS, is_trouble
@@ -40,7 +43,7 @@ logger = logging.getLogger("courant")
 
 #: The seconds after which a cancelled handler that is still running no longer counts as capacity.
 STUCK_AFTER = 1.0
-#: The most seconds between lease extensions, whose failure reveals that a job was canceled.
+#: The most seconds between lease extensions. A canceled job keeps its key for 10 after each.
 EXTEND_INTERVAL_MAX = 5.0
 #: The seconds before a rejected commit is sent again.
 COMMIT_PAUSE = 0.5
@@ -48,6 +51,7 @@ COMMIT_PAUSE = 0.5
 _ACTIVE, _PAUSED = 1, 2
 TIMED_OUT = "the handler exceeded the worker's timeout"
 LEASE_LOST = "the lease was lost, so the message will be delivered again unless it was canceled"
+CANCELED = "the job was canceled"
 SHUT_DOWN = "the worker is shutting down"
 
 
@@ -156,6 +160,8 @@ class Consumer:
         self.error: CourantError | None = None
         #: The deliveries that this connection can still acknowledge, by message ID.
         self._held: dict[bytes, Message] = {}
+        #: The handlers whose deliveries the broker has withdrawn, and the handles to release.
+        self._withdrawn: dict[Message, bytes] = {}
         #: The handlers that have lost their connection, and until when they can continue.
         self._detached: dict[Message, float] = {}
         #: The handlers that have timed out, and when their messages last failed for that.
@@ -215,8 +221,12 @@ class Consumer:
         return self.running.get(message._id) is message
 
     def is_out_of_time(self, message: Message) -> bool:
-        """Returns True after the handler's timeout, and after the grace period of a shutdown."""
-        return self._is_grace_over or message in self._overdue
+        """Returns True after a cancel, the handler's timeout or the grace period of a shutdown."""
+        return self._is_grace_over or message in self._overdue or self.is_withdrawn(message)
+
+    def is_withdrawn(self, message: Message) -> bool:
+        """Returns True if the job was canceled, or the broker has rejected its extension."""
+        return message._is_job_canceled or message in self._withdrawn
 
     def commit(self, session: Session, message: Message, frames: bytes) -> Flow[None]:
         """Commits a transaction that acks a handler's message, once the broker can take it."""
@@ -249,7 +259,7 @@ class Consumer:
         yield from self._attached.until(lambda: message not in self._detached)
         delivery = self._held.get(message._id)
         if not delivery or not self._is_running(message) or message._cancellation == LEASE_LOST:
-            raise HandlerCancelledError(LEASE_LOST)
+            raise HandlerCancelledError(message._cancellation or LEASE_LOST)
         ack = wire.frame(Command.SETTLE, 0, wire.settle(Verdict.ACK, [delivery._handle]))
         # The message is released first, or a concurrent extension would report a lost lease.
         del self._held[message._id]
@@ -259,7 +269,10 @@ class Consumer:
         except BaseException as error:
             if disconnects != self.disconnects:
                 raise
-            if isinstance(error, BrokerError) and message not in self._overdue:
+            is_in_time = message not in self._overdue
+            if self._is_running(message) and message._is_job_canceled and is_in_time:
+                self._withdrawn[message] = delivery._handle
+            elif isinstance(error, BrokerError) and is_in_time:
                 self._held.setdefault(message._id, delivery)
             else:
                 # If the commit is not applied, the expiry of the lease would cost an attempt.
@@ -305,6 +318,7 @@ class Consumer:
         """Ends a handler that has outlived its delivery."""
         self._detached.pop(message, None)
         self._overdue.pop(message, None)
+        self._release(message)
         if message._is_void:
             if redelivery:
                 self._held[message._id] = redelivery
@@ -332,7 +346,8 @@ class Consumer:
         if isinstance(error, Outcome):
             return error
         if isinstance(error, Reject) or error is message._decode_error:
-            return outcomes.reject(_text(error), keep=not isinstance(error, Reject))
+            keep = not isinstance(error, Reject)
+            return outcomes.reject(_text(error), self.details(message, error), keep=keep)
         if (delay := snooze_ms(error)) is not None:
             return outcomes.snooze(delay)
         if message._cancellation == SHUT_DOWN:
@@ -340,7 +355,10 @@ class Consumer:
         if is_trouble(error):
             return outcomes.snooze(TROUBLE_DELAY_MS)
         reason = f"{type(error).__name__}: {_text(error)}".removesuffix(": ")
-        return outcomes.nack(message.attempt, reason)
+        return outcomes.nack(message.attempt, reason, self.details(message, error))
+
+    def details(self, message: Message, error: BaseException | None = None) -> str:
+        return details.encode(self.session.clock() - message._started, error)
 
     # Shutdown
 
@@ -367,6 +385,11 @@ class Consumer:
             batch = handles[start : start + wire.BATCH_MAX]
             self.session.send(Command.SETTLE, wire.settle(Verdict.SNOOZE, batch))
 
+    def _release(self, message: Message) -> None:
+        """Ends a withdrawn delivery. A snooze is also harmless if only the lease was lost."""
+        if handle := self._withdrawn.pop(message, None):
+            self.session.send(Command.SETTLE, outcomes.snooze() + handle)
+
     def cancel_running(self) -> None:
         self._is_grace_over = True
         for message in list(self.running.values()):
@@ -390,13 +413,14 @@ class Consumer:
             messages = list(self._held.values())
             for start in range(0, len(messages), wire.BATCH_MAX):
                 self._extend_batch(messages[start : start + wire.BATCH_MAX], now + self.spec.lease)
+            self._extend_stale(list(self._withdrawn.values()))
         self.session.call_later(self.spec.extend_interval, self._extend)
 
     def _extend_batch(self, messages: list[Message], expires: float) -> None:
         stale: list[Message] = []
 
         def on_reply() -> None:
-            self._lose(stale)
+            self._withdraw(stale)
             if call.error is None:
                 for message in messages:
                     message._expires = expires
@@ -407,6 +431,13 @@ class Consumer:
             Command.SETTLE, body, on_stale=lambda index: stale.append(messages[index])
         )
         call.notify = on_reply
+
+    def _extend_stale(self, handles: list[bytes]) -> None:
+        """Tells the broker that these deliveries are still in use, and ignores its rejections."""
+        for start in range(0, len(handles), wire.BATCH_MAX):
+            batch = handles[start : start + wire.BATCH_MAX]
+            body = wire.settle(Verdict.EXTEND, batch, round(self.spec.lease * 1000))
+            self.session.request(Command.SETTLE, body, on_stale=lambda _: None)
 
     def _holds(self, delivery: Message) -> bool:
         return self._held.get(delivery._id) is delivery
@@ -420,6 +451,23 @@ class Consumer:
                 self._cancel(message, LEASE_LOST)
         if lost:
             self.waiting = deque(filter(self._holds, self.waiting))
+
+    def _withdraw(self, deliveries: list[Message]) -> None:
+        """Gives up deliveries whose jobs were, or may have been, canceled."""
+        for delivery in filter(self._holds, deliveries):
+            if message := self.running.get(delivery._id):
+                self._withdrawn[message] = delivery._handle
+        self._lose(deliveries)
+
+    def _on_canceled(self, id: bytes) -> None:
+        # A running job is not in `_held` during its commit, or after a rejected extension.
+        if (message := self.running.get(id)) and not message._is_committed:
+            logger.info("job %s of %s was canceled", message.id, self.spec.source)
+            message._is_job_canceled = message._is_void = True
+            self._cancel(message, CANCELED)
+        if delivery := self._held.get(id):
+            self._withdraw([delivery])
+        self._send_prefetch()
 
     def _cancel(self, message: Message, reason: str) -> None:
         self._detached.pop(message, None)
@@ -441,9 +489,11 @@ class Consumer:
                 self._overdue[message], message._is_void = now, True
                 message._is_stalled |= bool(message._outputs and message._outputs.is_stalled())
                 self._cancel(message, TIMED_OUT)
+                self._release(message)
+                self._send_prefetch()
                 # The attempt fails now, because the handler may never return.
                 if delivery := self._held.pop(message._id, None):
-                    failure = outcomes.nack(delivery.attempt, TIMED_OUT)
+                    failure = outcomes.nack(delivery.attempt, TIMED_OUT, self.details(message))
                     excuse = outcomes.snooze(TROUBLE_DELAY_MS)
                     self._outcomes.send(delivery, excuse if message._is_stalled else failure)
         self.session.call_later(delay, self._cancel_overdue)
@@ -475,12 +525,16 @@ class Consumer:
         self._dispatch()
 
     def _send_prefetch(self) -> None:
-        # The broker already counts a stuck handler that holds a redelivery.
-        uncounted = sum(message._id not in self._held for message in self._stuck)
+        uncounted = sum(not self._has_slot(message) for message in self._stuck)
         limit = self.spec.concurrency + self.spec.buffer - uncounted if self._stuck else 0
         if limit != self._prefetch:
             self._prefetch = limit
             self.session.send(Command.CREDIT, wire.session_prefetch(limit))
+
+    def _has_slot(self, message: Message) -> bool:
+        """The broker counts a redelivery, and a canceled delivery that keeps an ordering key."""
+        keeps_key = message._is_job_canceled and message in self._withdrawn and message.ordering
+        return bool(keeps_key) or message._id in self._held
 
     def _defer(self, retry: Message, message: Message) -> Outcome:
         """Offers the retry of a hung handler to other workers, and fails it once per timeout."""
@@ -490,7 +544,8 @@ class Consumer:
         if now - self._overdue[message] < max(self.spec.timeout, 2 * STUCK_AFTER):
             return outcomes.snooze(round(STUCK_AFTER * 1000))
         self._overdue[message] = now
-        return outcomes.nack(retry.attempt, f"{TIMED_OUT}, and is still running")
+        reason = f"{TIMED_OUT}, and is still running"
+        return outcomes.nack(retry.attempt, reason, self.details(message))
 
     # The session's side
 
@@ -515,10 +570,7 @@ class Consumer:
         """Extends the old leases. The broker rejects that, but learns that no job crashed."""
         handles = [message._handle for message in self._detached]
         handles += [handle for *_, handle in self._outcomes.remembered.values()]
-        for start in range(0, len(handles), wire.BATCH_MAX):
-            batch = handles[start : start + wire.BATCH_MAX]
-            body = wire.settle(Verdict.EXTEND, batch, round(self.spec.lease * 1000))
-            self.session.request(Command.SETTLE, body, on_stale=lambda _: None)
+        self._extend_stale(handles)
 
     def _unsubscribe(self, is_paused: bool) -> None:
         self.session.send(Command.UNSUBSCRIBE, wire.U32.pack(_PAUSED if is_paused else _ACTIVE))
@@ -541,6 +593,9 @@ class Consumer:
         return self._is_subscribed and self.session.clock() - self._rejected_at < LOGIN_PATIENCE
 
     def on_frame(self, number: int, body: bytes) -> None:
+        if number == Reply.CANCELED:
+            self._on_canceled(body[4 : 4 + ID_SIZE])
+            return
         if number == Reply.CANCEL:
             error = self._revoked = wire.cancellation(self.spec.source, body)
             if body[4:] == wire.REVOKED:
@@ -612,6 +667,7 @@ class Consumer:
             if message._id in self._held and not message._cancellation:
                 self._detached[message] = until
         self._held.clear()
+        self._withdrawn.clear()
         self.waiting.clear()
         self._undecided.clear()
         self._outcomes.on_disconnect()

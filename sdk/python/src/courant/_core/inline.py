@@ -41,7 +41,7 @@ class InlineConsumer(Consumer):
         #: The exception of the latest handler.
         self.raised: BaseException | None = None
         self._finished = Condition("end of the handler")
-        self._decided = Condition("response to the job's earlier ack")
+        self._decided = Condition("response to the acks")
         self._disconnects_before = 0
 
     def _subscribe(self, is_paused: bool) -> None:
@@ -69,8 +69,10 @@ class InlineConsumer(Consumer):
                 if error.number in (NO_SUCH_QUEUE, _NOTHING_WAITING):
                     return None
                 raise
-            # With `deliver_twice`, a job returns before the broker has responded to its first ack.
-            yield from self._decided.until(lambda: not self._undecided)
+            # With `deliver_twice`, a job returns before its first ack is synced. A worker would
+            # wait for the next sync, but `conclude` has seen that the broker has applied the ack.
+            self.waiting.extend(self._undecided)
+            self._undecided.clear()
         # GET uses the queue's visibility timeout, which can end before the first extension.
         self._extend_batch([self.waiting[0]], self.session.clock() + self.spec.lease)
         self._disconnects_before = self.disconnects
@@ -88,19 +90,23 @@ class InlineConsumer(Consumer):
         """Waits until the broker has applied a job's outcome. Returns its failure, if any."""
         failure = self._failure_of(message)
         if self.disconnects != self._disconnects_before:
-            return failure or ConnectionFailedError(
-                f"lost the connection while job {message.id} of {self.spec.source} was running"
-            )
+            lost = f"lost the connection while job {message.id} of {self.spec.source} was running"
+            return ConnectionFailedError(lost) if failure is None else failure
         # A nack or snooze has no reply. The broker rejects this extension after it has applied it.
         extend = wire.settle(Verdict.EXTEND, [message._handle])
         yield self.session.request(Command.SETTLE, extend, on_stale=lambda _: None)
         deadline = self.session.clock() + _MOVE_SECONDS
-        while (self.raised or failure) and self.session.clock() < deadline:
+        may_move = self.raised is not None or failure is not None
+        while may_move and self.session.clock() < deadline:
             status = yield from jobs.status(self.session, message.id or "", self.queue)
             if all(copy.state != "leaving" for copy in status.copies):
                 break
             yield from self.session.sleep(_POLL_SECONDS, restarts=True)
         return failure
+
+    def synced(self) -> Flow[None]:
+        """Waits until the acks are on disk, so that a killed broker does not repeat their jobs."""
+        yield from self._decided.until(lambda: not self._outcomes.is_waiting())
 
     def _failure_of(self, message: Message) -> BaseException | None:
         error = self.raised

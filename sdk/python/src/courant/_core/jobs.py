@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import json
+from datetime import timedelta
 from typing import NamedTuple
 
 from .._time import from_epoch
@@ -19,7 +20,7 @@ from ..errors import (
 )
 from ..message import Message, received
 from ..options import Settings
-from ..stats import JobCopy, JobEvent, JobStatus
+from ..stats import JobCopy, JobEvent, JobFailure, JobStatus
 from . import admin, envelope, properties, publishing, wire
 from .admin import Answer
 from .calls import Flow
@@ -30,6 +31,7 @@ RESULT_BYTES_MAX = 1 << 20
 _RESULTS_SETTINGS = {"durable": True, "message_ttl": 24 * 3600 * 1000, "dead_letter": "none"}
 _FIRST_POLL_SECONDS, _LAST_POLL_SECONDS = 0.02, 1.0
 _REPEAT_SECONDS = 0.1
+_DURATION_MS_MAX = 1 << 53
 _DECLARED_OTHERWISE, _NOT_ALLOWED, _NOT_OPEN, _NO_LEADER = 205, 300, 502, 704
 #: The states in which waiting for a result is pointless.
 _ENDINGS = {
@@ -37,7 +39,7 @@ _ENDINGS = {
     "canceled": "it was canceled",
     "discarded": "it was discarded",
     "acked": "it was acked without one, or the result has expired or is not readable by this user",
-    "unknown": "the broker does not know this ID or has forgotten its outcome, or the user "
+    "unknown": "the broker does not know this job or has forgotten its outcome, or the user "
     "lacks the consume permission for its queue",
 }
 
@@ -68,6 +70,7 @@ def _status(answer: Answer) -> JobStatus:
         copies=tuple(map(_copy, answer.get("copies", ()))),
         events=tuple(map(_event, answer.get("events", ()))),
         since=from_epoch(answer["since"]),
+        failures=tuple(map(_failure, answer.get("failures", ()))),
     )
 
 
@@ -89,6 +92,14 @@ def _event(item: Answer) -> JobEvent:
     return JobEvent(time=from_epoch(item["time"]), **texts)
 
 
+def _failure(item: Answer) -> JobFailure:
+    texts = {name: item.get(name, "") for name in ("queue", "reason", "stack", "host")}
+    time, ms = item.get("time"), item.get("duration_ms")
+    # Any client can report a duration, and a `timedelta` has a limit.
+    duration = None if ms is None else timedelta(milliseconds=min(ms, _DURATION_MS_MAX))
+    return JobFailure(time=from_epoch(time) if time else None, duration=duration, **texts)
+
+
 def result(session: Session, id: str, timeout: float) -> Flow[Message]:
     """Polls until the job has ended. The caller enforces `timeout`."""
     delay, cause, has_met_alarm = _FIRST_POLL_SECONDS, "", False
@@ -107,6 +118,9 @@ def result(session: Session, id: str, timeout: float) -> Flow[Message]:
                     return _message(session.settings, id, found)
                 if ending := _ENDINGS.get(answer["state"]):
                     raise NoResultError(f"job {id} has no result: {ending}", _status(answer))
+                if id.startswith("key:") and (copies := answer.get("copies")):
+                    # The broker has to scan for a key whose deduplication window has ended.
+                    poll = functools.partial(poll, id=copies[0]["first_id"])
                 cause = f": its state is {answer['state']}"
                 if answer.get("alarm"):
                     cause, has_met_alarm = f"{cause}, and the broker has raised an alarm", True
@@ -181,7 +195,7 @@ class Completer:
             is_interrupted = was_detached or disconnects != consumer.disconnects
             if not (is_interrupted and _can_follow_disconnect(error)):
                 if error.number == _NOT_OPEN:
-                    raise HandlerCancelledError(LEASE_LOST) from error
+                    raise HandlerCancelledError(message._cancellation or LEASE_LOST) from error
                 raise
         if not self.is_done:
             self._is_repeat = True
@@ -195,8 +209,8 @@ class Completer:
         copies = [each for each in answer.get("copies", ()) if each["state"] != "retained"]
         if not copies:
             message._is_void = True
-            if not message._may_have_result:
-                raise HandlerCancelledError(LEASE_LOST)
+            if message._is_job_canceled or not message._may_have_result:
+                raise HandlerCancelledError(message._cancellation or LEASE_LOST)
             consumer.assume_committed(message)
             return True
         if consumer.is_detached(message):

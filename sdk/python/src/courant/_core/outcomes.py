@@ -37,17 +37,18 @@ def retry_delay_ms(attempt: int) -> int:
     return round(min(1000 << min(max(attempt - 1, 0), 9), 300_000) * random.uniform(0.75, 1.0))
 
 
-def nack(attempt: int, reason: str) -> Outcome:
-    return wire.settle(Verdict.NACK, (), retry_delay_ms(attempt), reason, wire.SETTLE_FALLBACK)
+def nack(attempt: int, reason: str, details: str = "") -> Outcome:
+    delay = retry_delay_ms(attempt)
+    return wire.settle(Verdict.NACK, (), delay, reason, wire.SETTLE_FALLBACK, details=details)
 
 
 def snooze(delay_ms: int = 0) -> Outcome:
     return wire.settle(Verdict.SNOOZE, (), delay_ms)
 
 
-def reject(reason: str, *, keep: bool) -> Outcome:
+def reject(reason: str, details: str, *, keep: bool) -> Outcome:
     flags = wire.SETTLE_SYNCED | (wire.SETTLE_KEEP if keep else 0)
-    return wire.settle(Verdict.REJECT, (), reason=reason, flags=flags)
+    return wire.settle(Verdict.REJECT, (), reason=reason, flags=flags, details=details)
 
 
 def is_repeat(delivery: Message, payload_hash: int | None) -> bool:
@@ -116,7 +117,11 @@ class Outcomes:
         """Applies an outcome to a delivery. An ack waits for the session's next write."""
         if outcome is ACK:
             self.acked.append(delivery)
-        elif outcome[1] & wire.SETTLE_SYNCED:
+            return
+        # The outcome can come from a child process, or from a connection to another node.
+        if b"details" not in self._session.features:
+            outcome = wire.without_details(outcome)
+        if outcome[1] & wire.SETTLE_SYNCED:
             batch = _Batch()
             batch.add([delivery])
             self._request(outcome, batch, delivery.attempt)

@@ -45,6 +45,7 @@ WATCH_TICK = 2.0
 PING_TICKS, PROBE_TICKS, FROZEN_TICKS = 2, 3, 5
 #: The most result polls in flight. Other requests on the connection wait behind them.
 RESULT_POLLS_MAX = 4
+_FOR_SUBSCRIBERS = (Reply.DELIVER, Reply.LIVE, Reply.LIVE_WITH_MORE, Reply.CANCEL, Reply.CANCELED)
 
 
 class State(Enum):
@@ -396,7 +397,7 @@ class Session:
         if number == Reply.CONFIRM:
             for entry in wire.confirms(body):
                 self.outbox.on_confirm(entry)
-        elif number in (Reply.DELIVER, Reply.LIVE, Reply.LIVE_WITH_MORE, Reply.CANCEL):
+        elif number in _FOR_SUBSCRIBERS:
             if subscriber := self.subscribers.get(wire.U32.unpack_from(body)[0]):
                 subscriber.on_frame(number, body)
         elif number == Reply.OK:

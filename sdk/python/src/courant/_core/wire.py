@@ -33,9 +33,12 @@ _HEADER = struct.Struct(">BI")
 _CONFIRM = struct.Struct(">IIIBI10s")
 _DELIVERY = struct.Struct(">B18sHI")
 _DELIVERY_SIZE = _DELIVERY.size
+_SETTLE = struct.Struct(">BBQ")
 _REFUSED = struct.Struct(">IIIHBB")
 _KINDS = {"queue": 1, "topic": 2, "exchange": 3}
 _RETRIES: dict[int, Retry] = {0: "never", 1: "changed", 2: "later"}
+#: Separates the reason of a SETTLE from its details.
+_DETAILS = "\x1e"
 _BASE32 = "0123456789abcdefghjkmnpqrstvwxyz"
 
 
@@ -64,6 +67,7 @@ class Reply(IntEnum):
     CANCEL = 0x87
     BLOCKED = 0x89
     UNBLOCKED = 0x8A
+    CANCELED = 0x8C
     REFUSED = 0x8F
 
 
@@ -161,21 +165,36 @@ def subscribe(
 
 
 def settle(
-    verdict: Verdict, handles: Sequence[bytes], ms: int = 0, reason: str = "", flags: int = 0
+    verdict: Verdict,
+    handles: Sequence[bytes],
+    ms: int = 0,
+    reason: str = "",
+    flags: int = 0,
+    *,
+    details: str = "",
 ) -> bytes:
-    """Returns the body of a SETTLE after its `req` field."""
+    """Returns the body of a SETTLE after its `req` field. `details` needs that feature."""
     text = b""
-    if reason:
+    if reason or details:
         flags |= SETTLE_REASON
         # The second round trip drops a character that the limit cuts in half.
         raw = reason.encode(errors="replace")[:512].decode(errors="ignore").encode()
+        raw = raw.replace(_DETAILS.encode(), b" ")
+        if details:
+            raw += (_DETAILS + details).encode(errors="replace")
         text = U16.pack(len(raw)) + raw
-    return struct.pack(">BBQ", verdict, flags, ms) + text + b"".join(handles)
+    return _SETTLE.pack(verdict, flags, ms) + text + b"".join(handles)
 
 
 def settle_reason(fields: bytes) -> str:
     """Returns the reason in a result of `settle` that has no handles."""
-    return fields[12:].decode()
+    return fields[12:].decode().partition(_DETAILS)[0]
+
+
+def without_details(fields: bytes) -> bytes:
+    """Removes the details from a result of `settle` that has no handles."""
+    verdict, flags, ms = _SETTLE.unpack_from(fields)
+    return settle(Verdict(verdict), (), ms, settle_reason(fields), flags & ~SETTLE_REASON)
 
 
 def session_prefetch(messages: int) -> bytes:

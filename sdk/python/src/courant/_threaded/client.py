@@ -268,7 +268,11 @@ class Client(BaseClient):
     # Jobs
 
     def job_status(self, id: str, queue: str | None = None) -> JobStatus:
-        """Returns the state and history of the job with the ID that `publish` returned."""
+        """Returns the state and history of a job.
+
+        Here and in `cancel` and `result`, `id` is the ID that `publish` returned, or `key:KEY` for
+        the newest job with that `dedup` key.
+        """
         return self._run(jobs.status(self._session, id, queue))
 
     def cancel(self, id: str, queue: str | None = None) -> bool:

@@ -86,11 +86,12 @@ def run_child(channel: Channel, consumer: Consumer, wants_stop: Callable[[], boo
     signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
     while message := messages.get():
         completer.begin(message)
+        message._started = consumer.session.clock()
         error = run_handler(consumer, message)
+        failure = None if error is None else consumer.failure(message, error)
         completer.end()
         _flush_publishers()
         flush_streams()
-        failure = None if error is None else consumer.failure(message, error)
         channel.send(Result(failure, message._is_void, wants_stop(), _peak_memory_bytes()))
     if flush := getattr(consumer.tracer, "flush", None):
         flush()

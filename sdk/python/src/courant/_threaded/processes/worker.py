@@ -152,6 +152,10 @@ class ProcessWorker(Worker):
             message._is_void = True
         if message._cancellation == SHUT_DOWN:
             return outcomes.snooze()
+        if self._consumer.is_withdrawn(message):
+            about = child.pid, self._consumer.spec.source, ending, message._cancellation
+            logger.info("the process %d of %s %s: %s", *about)
+            return outcomes.snooze()
         return self._fail(message, f"the handler's process {child.pid} {ending}")
 
     def _exchange(self, child: _Child, message: Message) -> Result | None:
@@ -190,4 +194,4 @@ class ProcessWorker(Worker):
     def _fail(self, message: Message, reason: str) -> Outcome:
         about = message.attempt, message.id, self._consumer.spec.source, reason
         logger.error("attempt %d failed for message %s of %s: %s", *about)
-        return outcomes.nack(message.attempt, reason)
+        return outcomes.nack(message.attempt, reason, self._consumer.details(message))
