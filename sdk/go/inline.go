@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"example.com/courant/internal/testhook"
@@ -41,6 +42,10 @@ type anyHandler interface {
 type inlineWorker struct {
 	*worker
 	stopped chan struct{}
+	// hasQueue means that the queue is known to exist.
+	hasQueue bool
+	// wasRejected means that the broker has rejected the verdict of the latest job.
+	wasRejected atomic.Bool
 }
 
 func openInline(
@@ -57,7 +62,8 @@ func openInline(
 	}
 	ctx, cancel := c.limit(ctx)
 	defer cancel()
-	d := dialer{settings: c.settings, idle: w.lease, receive: w.receive}
+	inline := &inlineWorker{worker: w, stopped: make(chan struct{})}
+	d := dialer{settings: c.settings, idle: w.lease, receive: inline.receive}
 	conn, err := d.dial(ctx, nil)
 	if err != nil {
 		return nil, err
@@ -65,13 +71,19 @@ func openInline(
 	w.mu.Lock()
 	w.conn = conn
 	w.mu.Unlock()
-	inline := &inlineWorker{w, make(chan struct{})}
 	go w.keepLeases(inline.stopped)
 	go func() {
 		<-conn.done
 		w.releaseAll(ErrLeaseLost)
 	}()
 	return inline, nil
+}
+
+func (w *inlineWorker) receive(c *conn, frame byte, body []byte) error {
+	if frame == wire.FrameRefused {
+		w.wasRejected.Store(true)
+	}
+	return w.worker.receive(c, frame, body)
 }
 
 func (w *inlineWorker) Close() {
@@ -85,6 +97,13 @@ func (w *inlineWorker) Close() {
 func (w *inlineWorker) Fetch(ctx context.Context) (bool, error) {
 	ctx, cancel := w.client.limit(ctx)
 	defer cancel()
+	// With DeclareOnUse, GET would create a missing queue, even in the place of a subscriber's.
+	if !w.hasQueue {
+		if _, err := w.client.Queue(ctx, w.queue()); errors.Is(err, ErrNoSuchQueue) {
+			return false, nil
+		}
+		w.hasQueue = true
+	}
 	_, err := w.conn.call(ctx, func(b []byte, req uint32) []byte {
 		return wire.AppendGet(b, req, w.queue())
 	})
@@ -120,6 +139,9 @@ func (w *inlineWorker) Run(parent context.Context) (_ testhook.Ending, err error
 		}
 		if problem := w.awaitVerdict(base, l, result != nil || cause != nil); err == nil {
 			err = problem
+		}
+		if w.wasRejected.Swap(false) && err == nil {
+			err = ErrLeaseLost
 		}
 	}()
 	cause, result = w.runJob(ctx, 0, l)

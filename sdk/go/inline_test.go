@@ -251,3 +251,34 @@ func TestRunAllHasALimit(t *testing.T) {
 		}
 	}
 }
+
+func TestJobsIncludesBlockedJobs(t *testing.T) {
+	ctx, _, c := start(t)
+	check(t, c.DeclareQueue(ctx, "q", courant.QueueSettings{RetryDelay: time.Hour}))
+	for range 2 {
+		check(t, errorOf(c.Publish(ctx, "queue:q", "{}", courant.Ordering("key"))))
+	}
+	own := errors.New("own")
+	handlers := couranttest.Handlers{"queue:q": couranttest.Handle(returning(own))}
+	expectError(t, errorOf(couranttest.RunAll(ctx, c, handlers)), own)
+	expectJobs(ctx, t, c, "queue:q", "{} delayed 1", "{} blocked 0")
+}
+
+func TestRunAllCreatesNoQueue(t *testing.T) {
+	ctx, _, c := start(t)
+	check(t, errorOf(couranttest.RunAll(ctx, c, couranttest.Handlers{
+		"queue:missing": couranttest.Handle(returning(nil)),
+		"topic:t":       couranttest.Handle(returning(nil), courant.Subscriber("s")),
+	})))
+	for queue, err := range c.Queues(ctx) {
+		t.Errorf("got %s, %v", queue.Name, err)
+	}
+}
+
+func TestCallDoesNotReportACanceledJobAsAcked(t *testing.T) {
+	ctx, _, c := start(t)
+	_, err := couranttest.Call(ctx, c, func(ctx context.Context, m *text) error {
+		return errorOf(c.Cancel(ctx, m.ID.String()))
+	}, "")
+	expectError(t, err, courant.ErrLeaseLost)
+}

@@ -70,7 +70,23 @@ type JobEvent struct {
 	Reason string
 }
 
-// A JobOption configures [Client.JobStatus] and [Client.Cancel].
+// A JobFailure is a failed attempt. The fields that its worker or broker did not record are zero.
+type JobFailure struct {
+	Time  time.Time
+	Queue string
+	// Reason is the text of the handler's error.
+	Reason string
+	// Stack is that error with its causes and any stack trace.
+	Stack string
+	// Host is the worker's host name.
+	Host string
+	// Duration is how long the handler ran.
+	Duration time.Duration
+
+	_ struct{} // Literals need keys, so that fields can be added.
+}
+
+// A JobOption configures [Client.JobStatus], [Client.JobFailures] and [Client.Cancel].
 type JobOption func(*jobSettings)
 
 type jobSettings struct{ queue *string }
@@ -89,6 +105,9 @@ func jobRequest(id string, options ...JobOption) object {
 
 // JobStatus looks up a job in all queues that the user may consume from. The ID is that of its
 // [Confirm], also after the job was dead-lettered, moved or redriven.
+//
+// The ID "key:KEY" selects the newest job that was published with the [Dedup] key KEY. If several
+// queues have that key, the call fails with the error "ambiguous" unless it has [InQueue].
 func (c *Client) JobStatus(
 	ctx context.Context, id string, options ...JobOption,
 ) (JobStatus, error) {
@@ -99,10 +118,35 @@ func (c *Client) JobStatus(
 	return raw.convert()
 }
 
-// Cancel removes every copy of a job, and reports whether there was one. The context of a running
-// handler ends with the cause [ErrLeaseLost] when its worker next extends the lease, which is at
-// least every 5 seconds. If the connection is lost before the reply, the error matches
-// [ErrOutcomeUnknown].
+// JobFailures returns the failed attempts of a job that the broker remembers, oldest first. It
+// takes the arguments of [Client.JobStatus].
+func (c *Client) JobFailures(
+	ctx context.Context, id string, options ...JobOption,
+) ([]JobFailure, error) {
+	var raw struct {
+		Failures []struct {
+			Time          unixMilli
+			Queue, Reason string
+			failureDetails
+		}
+	}
+	if err := c.admin(ctx, "message_status", jobRequest(id, options...), &raw); err != nil {
+		return nil, err
+	}
+	var failures []JobFailure
+	for _, f := range raw.Failures {
+		failures = append(failures, JobFailure{
+			Time: f.Time.time(), Queue: f.Queue, Reason: f.Reason,
+			Stack: f.Stack, Host: f.Host, Duration: time.Duration(f.DurationMS) * time.Millisecond,
+		})
+	}
+	return failures, nil
+}
+
+// Cancel removes every copy of a job, frees its [Dedup] key, and reports whether there was a copy.
+// It takes the arguments of [Client.JobStatus]. The context of a running handler ends with the
+// cause [ErrJobCanceled], or within 5 seconds with [ErrLeaseLost] if the broker does not announce
+// the cancel. If the connection is lost before the reply, the error matches [ErrOutcomeUnknown].
 func (c *Client) Cancel(ctx context.Context, id string, options ...JobOption) (bool, error) {
 	var result struct{ Messages int64 }
 	err := c.admin(ctx, "cancel", jobRequest(id, options...), &result)

@@ -16,7 +16,8 @@ const (
 	overdueMax = 10 * time.Second
 	// returnPause keeps a message that cannot start from circling between broker and worker.
 	returnPause = 250 * time.Millisecond
-	// renewalMax limits how long a handler runs before a failed extension reveals a cancel.
+	// renewalMax is half the time for which an extension keeps the ordering key of a canceled job.
+	// It also limits how long a cancel goes unnoticed if the broker does not announce it.
 	renewalMax = 5 * time.Second
 )
 
@@ -28,6 +29,8 @@ type lease struct {
 	outputs outputs
 	// stalled means that the broker has made a commit wait.
 	stalled atomic.Bool
+	// jobCanceled means that the broker has announced a cancel, so the handler's result is ignored.
+	jobCanceled atomic.Bool
 
 	// The worker's lock guards these fields.
 
@@ -41,6 +44,9 @@ type lease struct {
 	cancel context.CancelCauseFunc
 	// released means that the worker no longer extends the lease.
 	released bool
+	// revoked means that the broker has ended the lease of a running handler. The worker extends it
+	// although it is released, because that keeps the ordering key of a canceled job.
+	revoked bool
 	// canceled means that the handler has been told to stop.
 	canceled bool
 	// void means that the message returns to its queue, whatever the handler's result is.
@@ -68,11 +74,47 @@ func (l *lease) release(cause error) {
 	}
 }
 
-// lose releases a lease that the broker no longer knows.
+// revoke cancels the handler of a lease that the broker has ended, or drops the job if it has not
+// started. The caller holds the worker's lock.
+func (l *lease) revoke(cause error) {
+	if l.cancel == nil && !l.released {
+		l.drop()
+	}
+	l.revoked = true
+	l.release(cause)
+}
+
+// drop frees the prefetch slot and the ordering key of a canceled job. It is harmless if the lease
+// was only lost. The broker rejects it in both cases, which needs no warning.
+func (l *lease) drop() {
+	if l.conn != nil {
+		l.conn.send(func(b []byte, req uint32) []byte {
+			return wire.AppendSettle(b, req, giveBack, l.handle)
+		}, func(r reply) bool { return r.count == 0 })
+	}
+}
+
+// lose revokes a lease that the broker no longer knows.
 func (l *lease) lose() {
 	l.worker.mu.Lock()
 	defer l.worker.mu.Unlock()
-	l.release(ErrLeaseLost)
+	l.revoke(ErrLeaseLost)
+}
+
+// cancelJob handles a CANCELED frame, and reports whether the worker holds the job.
+func (w *worker) cancelJob(id MessageID) (isHeld bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, leases := range [][]*lease{w.running, w.waiting} {
+		for _, l := range leases {
+			if l != nil && idOf(l.handle) == id && !l.acked {
+				isHeld = true
+				l.jobCanceled.Store(true)
+				l.revoke(ErrJobCanceled)
+			}
+		}
+	}
+	return isHeld
 }
 
 // forfeit makes the job run again, whatever its handler returns.
@@ -180,7 +222,7 @@ func (w *worker) resume(l *lease, now time.Time) bool {
 		l.settle(wire.Verdict{Action: wire.Snooze, MS: milliseconds(returnPause)})
 	default:
 		earlier.handle, earlier.conn, earlier.expires = l.handle, l.conn, l.expires
-		earlier.released, earlier.void = false, earlier.canceled
+		earlier.released, earlier.revoked, earlier.void = false, false, earlier.canceled
 	}
 	return true
 }
@@ -199,7 +241,9 @@ func (w *worker) dropExpired(id MessageID) {
 // returnWaiting gives back the messages that have not started. The caller holds the worker's lock.
 func (w *worker) returnWaiting() {
 	for _, l := range w.waiting {
-		l.settle(giveBack)
+		if !l.revoked {
+			l.settle(giveBack)
+		}
 	}
 	w.waiting = nil
 }
@@ -251,7 +295,12 @@ func (w *worker) extend() {
 	var held []*lease
 	for _, l := range slices.Concat(w.running, w.waiting) {
 		switch {
-		case l == nil || l.released || l.committing:
+		case l == nil:
+		case l.revoked:
+			if l.cancel != nil && l.conn != nil && !l.acked && now.Before(l.giveUp) {
+				held = append(held, l)
+			}
+		case l.released || l.committing:
 		// The margin absorbs the jitter of the tick that coincides with the expiry.
 		case now.Add(w.renewal() / 10).After(l.expires), l.cancel == nil && now.After(l.giveUp):
 			if l.release(ErrLeaseLost); l.cancel == nil {
@@ -288,7 +337,7 @@ func (w *worker) extended(
 	if r.count > 0 && r.index < len(batch) {
 		for i := r.index; i < min(r.index+r.count, len(batch)); i++ {
 			if batch[i].handle == handles[i] {
-				batch[i].release(ErrLeaseLost)
+				batch[i].revoke(ErrLeaseLost)
 			}
 		}
 		return false

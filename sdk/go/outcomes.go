@@ -4,6 +4,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"example.com/courant/internal/wire"
@@ -52,6 +53,10 @@ func (w *worker) conclude(l *lease, v wire.Verdict) {
 // settle sends a verdict, and returns false if there is no connection.
 func (l *lease) settle(v wire.Verdict) bool {
 	c, handle := l.conn, l.handle
+	// A remembered verdict can go to another broker than the one that delivered its job.
+	if c != nil && v.Reason != "" && !slices.Contains(c.features, "details") {
+		v.Reason, _, _ = strings.Cut(v.Reason, detailsSeparator)
+	}
 	if c != nil && l.inDoubt && v.Flags&wire.Keep == 0 {
 		// The broker rejects this if the commit was applied, which needs no warning.
 		return c.send(func(b []byte, req uint32) []byte {

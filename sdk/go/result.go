@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -46,8 +47,8 @@ func (e *NoResultError) Error() string {
 }
 
 // Result waits for the value that a job's handler stores with [Message.Complete]. The ID is that of
-// the job's [Confirm]. The returned message has only its Envelope and Data. Reading a result does
-// not remove it.
+// the job's [Confirm], or "key:KEY" as for [Client.JobStatus]. The returned message has only its
+// Envelope and Data. Reading a result does not remove it.
 //
 // Result polls the broker until ctx ends, also across reconnects. If ctx has no deadline, the
 // client's [Timeout] applies. The error is a [*NoResultError] if no result will arrive.
@@ -75,9 +76,9 @@ func (c *Client) awaitResult(ctx context.Context, id string) (*rawCopy, error) {
 	ctx, cancel := c.limit(ctx)
 	defer cancel()
 	why, hasMetAlarm := "the broker did not reply", false
-	for attempt := 1; ; attempt++ {
+	for attempt, target := 1, id; ; attempt++ {
 		var rejected *Error
-		switch raw, err := c.pollResult(ctx, id); {
+		switch raw, err := c.pollResult(ctx, target); {
 		case errors.As(err, &rejected) && rejected.Retry == RetryLater:
 			why = err.Error()
 		case err != nil:
@@ -94,6 +95,10 @@ func (c *Client) awaitResult(ctx context.Context, id string) (*rawCopy, error) {
 			return nil, &NoResultError{id, status}
 		default:
 			why, hasMetAlarm = "it is still "+string(raw.State), hasMetAlarm || raw.Alarm
+			// A key costs the broker a scan once its deduplication window has ended.
+			if strings.HasPrefix(target, "key:") && len(raw.Copies) > 0 {
+				target = raw.Copies[0].FirstID
+			}
 		}
 		if !sleep(ctx, backoff(attempt, 20*time.Millisecond, time.Second)) {
 			cause := c.link.explain(stallError(ctx, hasMetAlarm))

@@ -243,6 +243,13 @@ func (w *worker) receive(c *conn, frame byte, body []byte) error {
 	if frame == wire.FrameRefused {
 		w.warnOfRejection(body)
 	}
+	if frame == wire.FrameCanceled {
+		_, job, err := wire.ParseCanceled(body)
+		if err == nil && w.cancelJob(idOf(job)) {
+			w.log.Info("courant: the job was canceled", "id", idOf(job))
+		}
+		return err
+	}
 	if frame != wire.FrameDeliver {
 		return nil
 	}
@@ -328,7 +335,7 @@ func (w *worker) runJob(ctx context.Context, slot int, l *lease) (cause, err err
 // finish frees a slot and sends the verdict for its handler's result.
 func (w *worker) finish(slot int, l *lease, err, cause error) {
 	v := ack
-	if err != nil {
+	if err != nil && !l.jobCanceled.Load() {
 		v = w.judge(l, err, cause)
 	}
 	w.mu.Lock()
@@ -337,6 +344,8 @@ func (w *worker) finish(slot int, l *lease, err, cause error) {
 	case l.abandoned:
 		w.stuck--
 		w.limitPrefetch()
+	case l.jobCanceled.Load():
+		l.drop()
 	case l.acked:
 	// If the commit was not applied, a plain ack would lose its messages.
 	case l.void, l.inDoubt && err == nil:
@@ -411,7 +420,11 @@ func (w *worker) abandon(l *lease) {
 	w.stuck++
 	w.limitPrefetch()
 	w.returnWaiting()
-	if !l.committing {
+	if l.jobCanceled.Load() {
+		w.log.Warn("courant: the handler of a canceled job is still running after its timeout",
+			"id", idOf(l.Handle))
+		l.drop()
+	} else if !l.committing {
 		w.conclude(l, w.judge(l, fmt.Errorf("%w and ignores its context", ErrHandlerTimeout), nil))
 	}
 }
@@ -430,8 +443,12 @@ func (w *worker) judge(l *lease, err, cause error) wire.Verdict {
 		w.log.Warn("courant: the handler failed", "id", idOf(l.Handle), "attempt", l.Attempt,
 			"rejected", v.Action == wire.Reject, "error", v.Reason)
 	}
-	const reasonMax = 512
-	v.Reason = strings.ToValidUTF8(v.Reason[:min(len(v.Reason), reasonMax)], "")
+	v.Reason = strings.ReplaceAll(truncate(v.Reason, reasonMax), detailsSeparator, " ")
+	// The flag Keep means that the payload cannot be decoded, so no handler has run.
+	if v.Action != wire.Snooze && v.Flags&wire.Keep == 0 {
+		started := l.giveUp.Add(-w.handlerTimeout)
+		v.Reason += encodeDetails(err, time.Since(started))
+	}
 	return v
 }
 

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -24,14 +25,16 @@ type Job[T any] struct {
 	ID string
 	// Attempts counts the failed attempts. A snooze does not raise it.
 	Attempts int
-	// State is [courant.JobReady] or [courant.JobDelayed].
+	// State is [courant.JobReady], [courant.JobDelayed] or [courant.JobBlocked].
 	State courant.JobState
 	// Due is when a delayed job becomes ready.
 	Due time.Time
 }
 
-// Jobs returns the ready and delayed jobs of a queue, such as "queue:orders", oldest first and
-// without consuming them. A queue that does not exist has no jobs. The error matches
+var waiting = []courant.JobState{courant.JobReady, courant.JobDelayed, courant.JobBlocked}
+
+// Jobs returns the ready, delayed and blocked jobs of a queue, such as "queue:orders", oldest first
+// and without consuming them. A queue that does not exist has no jobs. The error matches
 // [courant.ErrDecode] if a payload cannot be decoded as a T with the client's codecs.
 func Jobs[T any](ctx context.Context, c *courant.Client, queue string) ([]Job[T], error) {
 	if !strings.HasPrefix(queue, "queue:") {
@@ -45,7 +48,7 @@ func Jobs[T any](ctx context.Context, c *courant.Client, queue string) ([]Job[T]
 		} else if err != nil {
 			return nil, fmt.Errorf("cannot list the jobs of %s: %w", queue, err)
 		}
-		if after = next; item.State != courant.JobReady && item.State != courant.JobDelayed {
+		if after = next; !slices.Contains(waiting, item.State) {
 			continue
 		}
 		job := Job[T]{Envelope: item.envelope, ID: item.ID, Attempts: item.Failed, State: item.State}

@@ -17,6 +17,7 @@ const (
 	FrameCancel       = 0x87
 	FrameBlocked      = 0x89
 	FrameUnblocked    = 0x8a
+	FrameCanceled     = 0x8c
 	FrameRefused      = 0x8f
 )
 
@@ -172,6 +173,14 @@ func ParseCancel(body []byte) (sub uint32, reason string, err error) {
 	r := reader{rest: body}
 	sub = r.u32()
 	return sub, string(r.rest), r.err
+}
+
+// ParseCanceled decodes the body of a CANCELED frame. The handle has only the job's message ID.
+func ParseCanceled(body []byte) (sub uint32, job Handle, err error) {
+	r := reader{rest: body}
+	sub = r.u32()
+	copy(job[:], r.take(10))
+	return sub, job, r.err
 }
 
 // ParseEnvelope splits the binary serialization of a message.

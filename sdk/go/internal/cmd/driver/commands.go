@@ -21,6 +21,7 @@ type driver struct {
 	client    *courant.Client
 	publisher *courant.Publisher
 	failed    atomic.Int64
+	test      test
 }
 
 func (d *driver) execute(c *command) (object, error) {
@@ -128,11 +129,23 @@ func get(ctx context.Context, url string) (string, error) {
 
 func (d *driver) status(ctx context.Context, id string) (object, error) {
 	status, err := d.client.JobStatus(ctx, id)
+	if err != nil {
+		return nil, err
+	}
 	events := []string{}
 	for _, event := range status.Events {
 		events = append(events, event.Event)
 	}
-	return object{"state": status.State, "events": events}, err
+	result := object{"state": status.State, "events": events}
+	failures, err := d.client.JobFailures(ctx, id)
+	if len(failures) > 0 {
+		f := failures[len(failures)-1]
+		result["failure"] = object{
+			"reason": f.Reason, "stack": f.Stack, "host": f.Host,
+			"duration_ms": f.Duration.Milliseconds(),
+		}
+	}
+	return result, err
 }
 
 func (d *driver) subscribe(ctx context.Context, c *command) (object, error) {
@@ -226,7 +239,7 @@ func (d *driver) administer(ctx context.Context, c *command) (object, error) {
 		}
 		return object{"sentences": sentences}, err
 	}
-	return nil, fmt.Errorf("unknown op %q", c.Op)
+	return d.useHelper(ctx, c)
 }
 
 func (d *driver) work(ctx context.Context, c *command) error {
@@ -248,7 +261,11 @@ func (d *driver) work(ctx context.Context, c *command) error {
 	for _, l := range c.Middleware {
 		options = append(options, courant.Use(l.wrap))
 	}
-	handle := func(ctx context.Context, m *courant.Message[any]) error {
+	return courant.Work(ctx, d.client, c.From, d.handler(c), options...)
+}
+
+func (d *driver) handler(c *command) courant.Handler[any] {
+	return func(ctx context.Context, m *courant.Message[any]) error {
 		emit(object{"event": "started", "message": received(m)})
 		var a action
 		if len(c.Actions) > 0 {
@@ -256,7 +273,6 @@ func (d *driver) work(ctx context.Context, c *command) error {
 		}
 		return a.perform(ctx, d.client, m)
 	}
-	return courant.Work(ctx, d.client, c.From, handle, options...)
 }
 
 type layer struct {
@@ -337,7 +353,7 @@ func (a *action) perform(ctx context.Context, c *courant.Client, m *courant.Mess
 	}
 	switch {
 	case a.Fail != "":
-		return errors.New(a.Fail)
+		return failure(a.Fail)
 	case a.Reject != "":
 		return courant.Reject(errors.New(a.Reject))
 	case a.Snooze != 0:

@@ -30,6 +30,7 @@ type command struct {
 	KeyFile                string `json:"key_file"`
 	Declare                *bool
 	Timeout                millis `json:"timeout_ms"`
+	MS                     millis
 	Messages               []message
 	Count, Keys            int
 	QueueSize              int    `json:"queue_size"`
@@ -63,6 +64,7 @@ func emit(line object) {
 
 func main() {
 	var d driver
+	defer d.test.end()
 	input := json.NewDecoder(os.Stdin)
 	input.UseNumber()
 	for {
