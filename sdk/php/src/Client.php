@@ -226,6 +226,8 @@ final class Client
     /**
      * Returns the state and history of the job with the ID that `publish` returned.
      *
+     * @param string $id `key:KEY` selects the newest job that was published with the `dedup` key
+     *     KEY. If several queues have that key, the call fails with `ambiguous` without `$queue`.
      * @param ?string $queue The name of the only queue to look in.
      * @throws BrokerException|TimeoutException
      */
@@ -236,8 +238,10 @@ final class Client
     }
 
     /**
-     * Removes a job and cancels its running handler. Returns false if no queue has the job.
+     * Removes a job, frees its `dedup` key and cancels its running handler. Returns false if no
+     * queue has the job.
      *
+     * @param string $id An ID or `key:KEY`, as in `jobStatus`.
      * @param ?string $queue The name of the only queue to remove it from.
      * @throws BrokerException|ConnectionException|TimeoutException
      */
@@ -250,6 +254,7 @@ final class Client
      * Waits for the result that the job's handler stores with `Message::complete`. A timeout does
      * not cancel the job.
      *
+     * @param string $id An ID or `key:KEY`, as in `jobStatus`.
      * @throws NoResultException If the job has ended without a result, or is unknown.
      * @throws ConfigException|BrokerException|TimeoutException
      */

@@ -18,6 +18,8 @@ final class JobStatus
     public readonly array $copies;
     /** @var list<JobEvent> Oldest first. */
     public readonly array $events;
+    /** @var list<JobFailure> The failed attempts that the broker remembers, oldest first. */
+    public readonly array $failures;
     /** The broker remembers outcomes back to this time. */
     public readonly \DateTimeImmutable $since;
 
@@ -30,6 +32,8 @@ final class JobStatus
         $this->state = $json['state'];
         $this->copies = array_map(fn (array $item) => new JobCopy($item), $json['copies'] ?? []);
         $this->events = array_map(fn (array $item) => new JobEvent($item), $json['events'] ?? []);
+        $failures = $json['failures'] ?? [];
+        $this->failures = array_map(fn (array $item) => new JobFailure($item), $failures);
         $this->since = Clock::fromUnixMs($json['since']);
     }
 }

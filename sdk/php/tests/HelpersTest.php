@@ -247,6 +247,17 @@ final class HelpersTest extends TestCase
         }
     }
 
+    public function testAFatalErrorStopsTheBroker(): void
+    {
+        $script = 'require $argv[1]; $broker = Courant\Testing\Broker::start();'
+            . 'echo (fn () => $this->directory)->call($broker), "\n";'
+            . 'ini_set("memory_limit", "8M"); str_repeat("x", 1 << 26);';
+        $command = [PHP_BINARY, '-r', $script, __DIR__ . '/../tools/autoload.php'];
+        exec(implode(' ', array_map(escapeshellarg(...), $command)) . ' 2>/dev/null', $output);
+        self::assertStringContainsString('courant-test-', $output[0]);
+        self::assertDirectoryDoesNotExist($output[0]);
+    }
+
     /** @return list<string> */
     private function states(string $queue): array
     {

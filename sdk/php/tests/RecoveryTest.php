@@ -23,10 +23,13 @@ final class RecoveryTest extends WorkerCase
     public function testAJobCommitsOnceAfterARestart(int $concurrency, int $signal): void
     {
         $this->app->publish('queue:q', 'job', ordering: 'key');
-        $this->work(function (Message $message): void {
+        $this->work(function (Message $message) use ($signal): void {
             $this->note('started');
             $received = $message->received;
-            $this->await(fn (): bool => $received->claimId() !== $received->json['id']);
+            // A claim survives a clean restart. After a crash, the worker claims the job again.
+            $this->await(fn () => $signal === SIGTERM
+                ? $this->noted('recovered')
+                : $received->claimId() !== $received->json['id']);
             $message->throwIfCanceled();
             $this->app->transaction(function (Transaction $transaction) use ($message): void {
                 $transaction->publish('queue:next', 'result');
@@ -38,6 +41,7 @@ final class RecoveryTest extends WorkerCase
         proc_terminate($process, $signal);
         $this->await(fn (): bool => !proc_get_status($process)['running']);
         $this->broker->restart();
+        $this->note('recovered');
         $this->awaitEmpty();
         self::assertSame(1, $this->noted('started'));
         $this->await(fn (): bool => $this->app->admin->queue('next')->ready === 1);

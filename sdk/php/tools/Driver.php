@@ -10,6 +10,7 @@ use Courant\Exception;
 use Courant\Message;
 use Courant\Options;
 use Courant\Publisher;
+use Courant\Testing\Broker;
 use Courant\Transaction;
 use Courant\WhenFull;
 
@@ -18,6 +19,7 @@ final class Driver
 {
     private Client $client;
     private Publisher $publisher;
+    private Broker $broker;
     private int $failed = 0;
 
     /** @param array<string, mixed> $line */
@@ -77,7 +79,10 @@ final class Driver
             'status' => $this->status($command['id']),
             'cancel' => ['canceled' => $this->client->cancel($command['id'])],
             'job_result' => Fields::received($this->client->result($command['id'], $timeout)),
-            default => $this->administer($command),
+            'test_broker' => $this->startBroker(),
+            default => str_starts_with($command['op'], 'test_')
+                ? Helpers::execute($this->broker, $command, $this->handler($command))
+                : $this->administer($command),
         };
     }
 
@@ -98,11 +103,22 @@ final class Driver
             ));
     }
 
-    /** @return array{state: string, events: list<string>} */
+    private function startBroker(): void
+    {
+        $this->broker = Broker::start();
+        $this->client = $this->broker->connect();
+    }
+
+    /** @return array<string, mixed> */
     private function status(string $id): array
     {
         $status = $this->client->jobStatus($id);
-        return ['state' => $status->state, 'events' => array_column($status->events, 'event')];
+        $result = ['state' => $status->state, 'events' => array_column($status->events, 'event')];
+        $last = array_slice($status->failures, -1)[0] ?? null;
+        return $result + ['failure' => $last === null ? null : [
+            'reason' => $last->reason, 'stack' => $last->stack, 'host' => $last->host,
+            'duration_ms' => $last->duration === null ? null : (int) round($last->duration * 1000),
+        ]];
     }
 
     private static function get(string $url): string
@@ -162,16 +178,21 @@ final class Driver
     }
 
     /** @param array<string, mixed> $command */
-    private function work(array $command): void
+    private function handler(array $command): \Closure
     {
         $actions = $command['actions'] ?? [[]];
-        $handler = function (Message $message) use ($actions): void {
+        return function (Message $message) use ($actions): void {
             self::emit(['event' => 'started', 'message' => Fields::received($message)]);
             $action = $actions[min($message->attempt, count($actions)) - 1];
             Action::perform($action, $this->client, $message);
             self::emit(['event' => 'finished']);
         };
-        $this->client->work($command['from'], $handler, ...Fields::present([
+    }
+
+    /** @param array<string, mixed> $command */
+    private function work(array $command): void
+    {
+        $this->client->work($command['from'], $this->handler($command), ...Fields::present([
             'subscriber' => $command['subscriber'] ?? null,
             'concurrency' => $command['concurrency'] ?? null,
             'buffer' => $command['buffer'] ?? null,

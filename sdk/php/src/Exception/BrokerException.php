@@ -12,6 +12,7 @@ final class BrokerException extends \RuntimeException implements CourantExceptio
     public const NO_SUCH_EXCHANGE = 203;
     public const DECLARED_OTHERWISE = 205;
     public const NO_SUCH_SUBSCRIBER = 215;
+    public const NO_SUCH_MESSAGE = 216;
     public const NOT_ALLOWED = 300;
     public const BAD_CREDENTIALS = 301;
     public const LOGIN_UNAVAILABLE = 310;

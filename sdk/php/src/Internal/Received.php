@@ -40,11 +40,13 @@ final class Received
     /**
      * @param array<string, mixed> $json The message as the broker sent it.
      * @param ?Pipe $parent Carries the cancellations and new claim IDs of a forked handler.
+     * @param list<string> $features Those of the broker that delivered the message.
      */
     public function __construct(
         public readonly array $json,
         public readonly ?string $queue = null,
         private readonly ?Pipe $parent = null,
+        public readonly array $features = [],
     ) {
     }
 
@@ -112,7 +114,7 @@ final class Received
     {
         $id = explode('.', $this->json['id'])[0];
         $this->committing = $committing;
-        $state = [$committing, $this->committed, $this->stalled];
+        $state = [$committing, $this->committed, $this->stalled, $this->doubt !== null];
         $this->parent?->write(['commit' => $state, 'of' => $id]);
     }
 

@@ -53,13 +53,17 @@ final class Results
             throw new ConfigException("cannot wait for job $id: timeout must be greater than 0");
         }
         $fields = ['op' => 'message_status', 'id' => $id, 'result' => true];
-        $request = Request::json('/v1/admin', $fields);
         [$deadline, $state, $last, $hasMetAlarm] = [Clock::now() + $timeout, '', null, false];
         for ($delay = 0.02; ($left = $deadline - Clock::now()) > 0; $delay = min($delay * 2, 1)) {
             try {
+                $request = Request::json('/v1/admin', $fields);
                 $json = $this->session->transport->call($request, timeout: $left);
                 if (($result = $this->outcome($id, $json)) !== null) {
                     return $result;
+                }
+                // A key costs the broker a scan once its deduplication window has ended.
+                if (str_starts_with($fields['id'], 'key:')) {
+                    $fields['id'] = $json['copies'][0]['first_id'] ?? $id;
                 }
                 [$state, $last] = [": its state was {$json['state']}", null];
                 if (isset($json['alarm'])) {

@@ -23,6 +23,8 @@ use Courant\Properties;
  */
 final class Broker
 {
+    private const FATAL_ERRORS = E_ERROR | E_PARSE | E_COMPILE_ERROR | E_USER_ERROR;
+
     private string $address = '127.0.0.1:0';
     /** @var ?resource */
     private $process = null;
@@ -35,11 +37,20 @@ final class Broker
         $this->directory = sys_get_temp_dir() . '/courant-test-' . bin2hex(random_bytes(8));
         $this->owner = getmypid();
         mkdir($this->directory, 0700);
+        // PHP calls no destructors after a fatal error, other than an uncaught exception.
+        $broker = \WeakReference::create($this);
+        register_shutdown_function(static function () use ($broker): void {
+            $last = error_get_last() ?? ['type' => 0, 'message' => ''];
+            $isUncaught = str_starts_with($last['message'], 'Uncaught ');
+            if (($last['type'] & self::FATAL_ERRORS) !== 0 && !$isUncaught) {
+                $broker->get()?->__destruct();
+            }
+        });
     }
 
     public function __destruct()
     {
-        if ($this->owner !== getmypid()) {
+        if ($this->owner !== getmypid() || !is_dir($this->directory)) {
             return;
         }
         $this->kill();
@@ -165,7 +176,10 @@ final class Broker
     public function kill(): void
     {
         if ($this->process !== null) {
-            proc_terminate($this->process, 9);
+            // The ID of a process that has been reaped can belong to another one.
+            if (proc_get_status($this->process)['running']) {
+                proc_terminate($this->process, 9);
+            }
             proc_close($this->process);
             $this->process = null;
         }
@@ -208,6 +222,7 @@ final class Broker
                 return $match[1];
             }
         } while ($running && time() < $deadline);
+        $this->kill();
         throw new \RuntimeException(
             "the broker did not start; install courant or set COURANT_BIN. It printed:\n$output",
         );

@@ -23,6 +23,8 @@ final class Response
     public string $body = '';
     public bool $complete = false;
     public bool $closes = false;
+    /** @var list<string> The broker's optional features, which the response to a claim lists. */
+    public array $features = [];
 
     private string $input = '';
     private bool $chunked = false;
@@ -92,6 +94,8 @@ final class Response
         $this->status = $status < 200 ? 0 : $status;
         $this->chunked = preg_match('/^transfer-encoding:.*chunked/im', $head) === 1;
         $this->closes = preg_match('~^(connection:.*close|HTTP/1\.0)~im', $head) === 1;
+        preg_match('/^courant-features:(.*)/im', $head, $features);
+        $this->features = preg_split('/[\s,]+/', $features[1] ?? '', flags: PREG_SPLIT_NO_EMPTY);
         $hasLength = preg_match('/^content-length:\s*(\d+)/im', $head, $length) === 1;
         $this->missing = $hasLength && !$this->chunked ? (int) $length[1] : 0;
         // The broker always frames its bodies. Any other body is left unread.

@@ -18,6 +18,8 @@ use Courant\Internal\Trouble;
  */
 final class Transport
 {
+    /** @var list<string> The features in the latest response. */
+    public array $features = [];
     private readonly Connection $connection;
 
     public function __construct(private readonly Endpoint $endpoint)
@@ -112,7 +114,7 @@ final class Transport
                 : throw $error;
         }
         Trouble::$job?->endStall();
-        $json = $response->json();
+        [$json, $this->features] = [$response->json(), $response->features];
         if (isset($json['outcomes'][0]['number'])) {
             throw Response::error($json['outcomes'][0]);
         }

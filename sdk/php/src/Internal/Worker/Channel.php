@@ -26,6 +26,8 @@ final class Channel
     private const ACCESS_ERRORS = [BrokerException::NOT_ALLOWED, 204];
 
     public readonly Connection $connection;
+    /** @var list<string> The features in the latest response. */
+    public array $features = [];
     private int $failures = 0;
     /** @var array<string, true> The causes that were logged since the last success. */
     private array $reported = [];
@@ -85,10 +87,11 @@ final class Channel
     public function receive(): ?array
     {
         try {
-            $json = $this->isBusy() ? $this->connection->receive()?->json() : null;
+            $response = $this->isBusy() ? $this->connection->receive() : null;
+            $json = $response?->json();
             if ($json !== null) {
                 [$this->failures, $this->rejectedAt, $this->hasWorked] = [0, null, true];
-                $this->reported = [];
+                [$this->reported, $this->features] = [[], $response->features];
                 $this->session->hasLoggedIn = true;
             }
             return $json;

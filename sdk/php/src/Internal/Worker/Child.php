@@ -29,6 +29,7 @@ final class Child
     private readonly int $pid;
     private readonly Pipe $pipe;
     private float $killAt = INF;
+    private float $startedAt = 0;
     /** The latest ID of the claim that the process has been told of. */
     private string $claimId = '';
 
@@ -48,10 +49,10 @@ final class Child
 
     public function start(Claim $claim): void
     {
-        $this->pipe->write(['message' => $claim->json]);
+        $this->pipe->write(['message' => $claim->json, 'features' => $claim->features]);
         [$this->claim, $this->killAt, $claim->json] = [$claim, INF, []];
-        $this->claimId = $claim->id;
-        $claim->giveUp = Clock::now() + $this->settings->timeout;
+        [$this->claimId, $this->startedAt] = [$claim->id, Clock::now()];
+        $claim->giveUp = $this->startedAt + $this->settings->timeout;
     }
 
     public function cancel(CancelReason $reason): void
@@ -63,8 +64,9 @@ final class Child
             $this->claim->canceled = $reason;
             $this->pipe->write(['cancel' => $reason->value]);
         }
-        // A lost lease alone is not worth the damage of a kill.
-        if ($reason !== CancelReason::LeaseLost) {
+        // A lost lease alone is not worth the damage of a kill. The kill of a canceled job comes
+        // long before the broker frees its ordering key, so that job needs no further extension.
+        if ($reason !== CancelReason::LeaseLost || $this->claim->isRevoked()) {
             $this->killAt = min($this->killAt, Clock::now() + self::PATIENCE);
         }
     }
@@ -88,9 +90,12 @@ final class Child
         }
     }
 
-    /** Whether the process has yet to learn of a lost lease or a redelivery. */
+    /** Whether the process has yet to learn of a cancel, a lost lease or a redelivery. */
     public function hasNews(): bool
     {
+        if ($this->claim?->lost && $this->claim->isRevoked()) {
+            return $this->killAt === INF;
+        }
         return $this->claim !== null && $this->claim->canceled === null
             && ($this->claim->lost || $this->claim->id !== $this->claimId);
     }
@@ -114,8 +119,13 @@ final class Child
         unset($status);
         if ($this->claim !== null) {
             $reason = $this->claim->canceled?->value ?? "the handler's process ended unexpectedly";
-            $this->session->warn("message {$this->claim->id} in $this->queue failed: $reason");
-            $this->finish(Verdict::nack($reason, $this->claim->attempt));
+            $message = "message {$this->claim->id} in $this->queue";
+            $this->session->warn($this->claim->isRevoked()
+                ? "ended the handler of $message, which was still running after its cancellation"
+                : "$message failed: $reason");
+            $verdict = Verdict::nack($reason, $this->claim->attempt);
+            $seconds = Clock::now() - $this->startedAt;
+            $this->finish($verdict->withDetails($this->claim->features, $seconds));
         }
     }
 
@@ -126,6 +136,7 @@ final class Child
             if ($frame['of'] === $this->claim?->messageId) {
                 $claim = $this->claim;
                 [$claim->committing, $claim->committed, $stalled] = $frame['commit'];
+                $claim->inDoubt = $frame['commit'][3];
                 $claim->stalledUntil = $stalled ? INF : min($claim->stalledUntil, Clock::now());
             }
         }

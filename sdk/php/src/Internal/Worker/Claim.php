@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Courant\Internal\Worker;
 
 use Courant\CancelReason;
+use Courant\Internal\Clock;
 
 /**
  * A message that a worker holds, from its claim until the broker has its verdict.
@@ -23,6 +24,12 @@ final class Claim
     public ?CancelReason $canceled = null;
     /** Whether the worker has given up the lease, so that another consumer may hold the message. */
     public bool $lost = false;
+    /** Whether the message has left its queue. A canceled one keeps its key until a verdict. */
+    public bool $gone = false;
+    /** When the broker last confirmed that the worker holds the message. */
+    public float $confirmedAt;
+    /** Whether the message is about to start, and needs an extension to rule out a cancel. */
+    public bool $unconfirmed = false;
     /** Whether the broker has ended the lease early, so that the worker expects a redelivery. */
     public bool $detached = false;
     /** Until when the handler can continue although the lease is in doubt. */
@@ -33,6 +40,8 @@ final class Claim
     public float $stalledUntil = -INF;
     /** Whether such a transaction has succeeded, so that there is no lease and no verdict. */
     public bool $committed = false;
+    /** Whether the outcome of such a transaction is unknown. */
+    public bool $inDoubt = false;
     /** Whether the verdict must not be applied to a redelivery. */
     public bool $void = false;
     /** The delivery that has taken the place of the first. It runs if the verdict is void. */
@@ -42,9 +51,15 @@ final class Claim
     /**
      * @param array<string, mixed> $json The message, which is cleared once a child has it.
      * @param float $giveUp When the message has waited or run for too long.
+     * @param list<string> $features Those of the broker that delivered the message.
      */
-    public function __construct(public array $json, public float $expires, public float $giveUp)
-    {
+    public function __construct(
+        public array $json,
+        public float $expires,
+        public float $giveUp,
+        public array $features = [],
+    ) {
+        $this->confirmedAt = Clock::now();
         ['id' => $this->id, 'attempt' => $this->attempt] = $json;
         $this->messageId = explode('.', $this->id)[0];
         $this->checksum = hash('xxh3', $json['payload'] ?? $json['payload_base64'] ?? '');
@@ -58,6 +73,12 @@ final class Claim
     public function isLeased(): bool
     {
         return !$this->lost && !$this->detached && !$this->committed;
+    }
+
+    /** Whether the message was canceled or removed, other than by its handler's transaction. */
+    public function isRevoked(): bool
+    {
+        return $this->gone && !$this->committing && !$this->committed && !$this->inDoubt;
     }
 
     /** Returns when the lease counts as lost. A transaction's outcome takes precedence. */
@@ -79,6 +100,7 @@ final class Claim
         $this->redelivery = $redelivery;
         [$this->id, $this->expires] = [$redelivery->id, $redelivery->expires];
         [$this->lost, $this->detached, $this->graceUntil] = [false, false, null];
+        $this->gone = false;
     }
 
     /**
@@ -99,6 +121,7 @@ final class Claim
      */
     public function dueVerdict(): ?Verdict
     {
-        return $this->graceUntil === null || $this->verdict?->isFinal() ? $this->verdict : null;
+        $isDue = $this->graceUntil === null || $this->gone || $this->verdict?->isFinal();
+        return $isDue ? $this->verdict : null;
     }
 }

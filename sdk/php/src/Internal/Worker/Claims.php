@@ -57,6 +57,9 @@ final class Claims
     {
         if ($claim->committed) {
             $this->remove($claim);
+        } elseif ($claim->gone) {
+            // This frees the ordering key of a canceled job, and has no other effect.
+            [$claim->verdict, $claim->void] = [Verdict::giveBack(), true];
         } elseif (!$claim->isLeased()) {
             // The broker accepts an ack without a lease, unless another consumer has the message.
             if ($claim->void || $claim->verdict->action !== 'ack') {

@@ -40,8 +40,9 @@ final class HandlerLoop
             self::ignoreSignals($pid);
             mt_srand();
             $isReady = $this->setUp();
-            while (($json = $this->next()) !== null) {
-                $received = new Received($json, $this->queue, $this->pipe);
+            while (($frame = $this->next()) !== null) {
+                ['message' => $json, 'features' => $features] = $frame;
+                $received = new Received($json, $this->queue, $this->pipe, $features);
                 $verdict = $isReady
                     ? Invoker::invoke($this->session, $this->settings->handler, $received)
                     : Verdict::giveBack(self::SETUP_DELAY);
@@ -103,14 +104,14 @@ final class HandlerLoop
         }
     }
 
-    /** @return ?array<string, mixed> The next message, unless the worker has ended. */
+    /** @return ?array<string, mixed> The frame of the next message, unless the worker has ended. */
     private function next(): ?array
     {
         while (!$this->pipe->closed) {
             $frame = $this->pipe->read();
             // Other frames can arrive after their handler has returned.
             if (isset($frame['message'])) {
-                return $frame['message'];
+                return $frame;
             }
             if ($frame === null && !$this->pipe->closed) {
                 $poll = new Poll();

@@ -35,7 +35,8 @@ final class Inline
         $request = new Request('POST', Request::queuePath($this->queue, 'claim'), $query);
         $messages = $this->session->transport->call($request)['messages'];
         $this->expires = Clock::now() + $this->settings->lease;
-        return $messages === [] ? null : new Received($messages[0], $this->queue);
+        $features = $this->session->transport->features;
+        return $messages === [] ? null : new Received($messages[0], $this->queue, null, $features);
     }
 
     /** Runs the handler for the latest claim. Returns false if the lease ended too early. */

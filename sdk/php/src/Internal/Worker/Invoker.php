@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Courant\Internal\Worker;
 
 use Courant\Exception\DecodeException;
+use Courant\Internal\Clock;
 use Courant\Internal\Publishers;
 use Courant\Internal\Received;
 use Courant\Internal\Session;
@@ -31,7 +32,7 @@ final class Invoker
     ): Verdict {
         $outer = [Session::$trace, Trouble::$job, Trouble::$source];
         [Trouble::$job, Trouble::$source] = [$received, $session->endpoint];
-        [$message, $endSpan, $error] = [null, null, null];
+        [$message, $endSpan, $error, $start] = [null, null, null, Clock::now()];
         try {
             $message = new Message($session, $received);
             // The handler decompresses a payload itself.
@@ -54,7 +55,9 @@ final class Invoker
             if ($message === null && $error instanceof DecodeException) {
                 $received->decodeError = $error;
             }
-            return self::judge($session, $received, $error);
+            $seconds = Clock::now() - $start;
+            return self::judge($session, $received, $error)
+                ->withDetails($received->features, $seconds, $error);
         } finally {
             [Session::$trace, Trouble::$job, Trouble::$source] = $outer;
             $received->thrown = $error;

@@ -75,10 +75,10 @@ final class Leases
     {
         if (!$claim->lost) {
             $claim->lost = true;
-            $this->session->warn(
-                "lost the lease of message $claim->id in queue $this->queue, "
-                . 'so it may be delivered again unless it was canceled',
-            );
+            $job = "message $claim->id in queue $this->queue";
+            $this->session->warn($claim->gone
+                ? "$job was canceled, or has left the queue after its lease ended"
+                : "lost the lease of $job, so it may be delivered again unless it was canceled");
         }
     }
 
@@ -90,7 +90,8 @@ final class Leases
                 return 0;
             }
             $extendedAt = $claim->expires - $this->lease;
-            $due = $claim->graceUntil === null ? $extendedAt + $this->interval : 0;
+            $isUrgent = $claim->graceUntil !== null || $claim->unconfirmed;
+            $due = $isUrgent ? 0 : $extendedAt + $this->interval;
             $next = $claim->isLeased() ? min($next, $due) : $next;
         }
         return $next;
@@ -103,7 +104,7 @@ final class Leases
         $this->sentAt = Clock::now();
         foreach ($this->claims->held as $claim) {
             $verdict = $claim->dueVerdict();
-            $isFresh = $claim->graceUntil === null
+            $isFresh = $claim->graceUntil === null && !$claim->unconfirmed
                 && $claim->expires - $this->sentAt >= $this->lease - $this->interval / 2;
             $isAck = $verdict?->action === 'ack';
             $other ??= $isAck ? null : $verdict;
@@ -145,8 +146,10 @@ final class Leases
 
     private function extended(Claim $claim, ?int $error): void
     {
+        $claim->gone = $error === BrokerException::NO_SUCH_MESSAGE;
         if ($error === null) {
             [$claim->expires, $claim->graceUntil] = [$this->sentAt + $this->lease, null];
+            [$claim->confirmedAt, $claim->unconfirmed] = [Clock::now(), false];
         } elseif ($error === BrokerException::NOT_OPEN && $claim->isStarted()) {
             // The lease has ended, but the message is still in the queue.
             $claim->detached = true;
@@ -156,6 +159,10 @@ final class Leases
             [$claim->detached, $claim->graceUntil] = [true, Clock::now()];
         } else {
             $this->lose($claim);
+            if (($this->claims->waiting[$claim->messageId] ?? null) === $claim) {
+                unset($this->claims->waiting[$claim->messageId]);
+                $claim->verdict = Verdict::giveBack();
+            }
         }
     }
 

@@ -41,10 +41,25 @@ final class Verdict
         return new self('reject', ['keep' => true] + self::reject($reason)->fields);
     }
 
+    /**
+     * Adds the details of a failure to a nack or reject, if the broker supports them.
+     *
+     * @param list<string> $features
+     */
+    public function withDetails(array $features, float $seconds, ?\Throwable $error = null): self
+    {
+        if ($this->action === 'snooze' || !in_array('details', $features, true)) {
+            return $this;
+        }
+        $reason = ($this->fields['reason'] ?? '') . Details::encode($seconds, $error);
+        return new self($this->action, ['reason' => $reason] + $this->fields);
+    }
+
     /** Returns the substitute for an older broker without `keep`, if this verdict needs one. */
     public function fallback(int $attempt): ?self
     {
-        $reason = $this->fields['reason'] ?? 'cannot decode the payload';
+        $text = $this->fields['reason'] ?? 'cannot decode the payload';
+        [$reason] = explode(Details::SEPARATOR, $text);
         return isset($this->fields['keep']) ? self::nack($reason, $attempt) : null;
     }
 
@@ -56,6 +71,6 @@ final class Verdict
 
     private static function excerpt(string $reason): string
     {
-        return json_decode(json_encode(substr($reason, 0, 512), JSON_INVALID_UTF8_SUBSTITUTE));
+        return strtr(Details::cut($reason, 512, ''), Details::SEPARATOR, ' ');
     }
 }

@@ -23,6 +23,10 @@ final class Worker
     /** The seconds for which a claim waits for a message. */
     private const WAIT = 20;
     private const CLAIM_MAX = 1000;
+    /** The seconds after a claim or an extension in which a message starts without another. */
+    private const FRESH = 0.1;
+    /** The buffered messages that share such an extension, unless the concurrency is higher. */
+    private const CONFIRM_MAX = 100;
 
     private readonly Channel $channel;
     private readonly Leases $leases;
@@ -155,8 +159,8 @@ final class Worker
     {
         $expires = $this->unansweredAt + $this->settings->lease;
         foreach ($response['messages'] ?? [] as $json) {
-            $claim = new Claim($json, $expires, Clock::now() + $this->settings->timeout);
-            $this->claims->add($claim);
+            $giveUp = Clock::now() + $this->settings->timeout;
+            $this->claims->add(new Claim($json, $expires, $giveUp, $this->channel->features));
         }
     }
 
@@ -167,6 +171,10 @@ final class Worker
             if ($this->stopping || $claim->lost || $now >= min($claim->expires, $claim->giveUp)) {
                 $claim->verdict = Verdict::giveBack();
             } elseif (($child = $this->idleChild()) !== null) {
+                if ($now - $claim->confirmedAt > self::FRESH) {
+                    $this->confirmNext();
+                    return;
+                }
                 $child->start($claim);
             } elseif (count($this->claims->waiting) > $this->settings->buffer && $this->isStuck()) {
                 $claim->verdict = Verdict::giveBack();
@@ -174,6 +182,15 @@ final class Worker
                 return;
             }
             unset($this->claims->waiting[$index]);
+        }
+    }
+
+    /** Only a rejected extension reveals that a buffered message was canceled. */
+    private function confirmNext(): void
+    {
+        $count = max(self::CONFIRM_MAX, $this->settings->concurrency);
+        foreach (array_slice($this->claims->waiting, 0, $count) as $claim) {
+            $claim->unconfirmed = true;
         }
     }
 
