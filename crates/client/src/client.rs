@@ -94,6 +94,8 @@ pub(crate) struct Status {
     pub(crate) has_fallback_delay: bool,
     /// See [`Link::can_keep`].
     pub(crate) can_keep: bool,
+    /// See [`Link::supports_details`].
+    pub(crate) supports_details: bool,
     /// The index of the latest connection's address.
     address: usize,
     /// This side's address on the latest connection.
@@ -106,6 +108,7 @@ impl Shared {
             is_connected: true,
             has_fallback_delay: link.has_fallback_delay,
             can_keep: link.can_keep,
+            supports_details: link.supports_details,
             address: link.address,
             local_ip: link.transport.local_ip(),
             ..Status::default()

@@ -137,6 +137,6 @@ pub use trace::TraceContext;
 pub use transaction::Transaction;
 pub use webhook::{Webhook, WebhookError, WebhookVerifier, verify_webhook};
 pub use worker::{
-    Data, FromJob, Handler, Job, JobError, Json, MsgPack, Next, Reject, ResultError, Snooze,
-    Worker, WorkerError, shutdown_signal,
+    Data, FromJob, Handler, Job, JobError, JobRef, Json, MsgPack, Next, Reject, ResultError,
+    Snooze, Worker, WorkerError, shutdown_signal,
 };

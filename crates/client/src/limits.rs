@@ -45,6 +45,8 @@ pub(crate) const BUFFER_IN_FLIGHT_MAX: usize = 8192;
 pub(crate) const PREFETCH_MAX: u32 = 65_535;
 /// The number of bytes of a reason that the broker stores.
 pub(crate) const REASON_BYTES_MAX: usize = 512;
+/// The size limit of the `stack` in the details of a failure.
+pub(crate) const STACK_BYTES_MAX: usize = 4000;
 
 /// The shortest read timeout.
 pub(crate) const READ_WITHIN_MIN: Duration = Duration::from_millis(30);
@@ -85,4 +87,5 @@ const _: () = {
     assert!(FRAME_MESSAGES_MAX <= BATCH_MAX);
     assert!(COMMAND_BATCH_MAX <= COMMANDS_MAX && COMMAND_BATCH_MAX <= BATCH_MAX);
     assert!(FRAME_BYTES_MAX <= OUT_BYTES_MAX);
+    assert!(STACK_BYTES_MAX <= courant_wire::admin::STACK_BYTES_MAX);
 };

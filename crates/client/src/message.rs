@@ -9,8 +9,9 @@ use courant_wire::{Handle, MessageId};
 
 use crate::client::Client;
 use crate::connection::outbox::Settling;
+use crate::connection::task::Command;
 use crate::error::{ReplyError, SettleError};
-use crate::limits::{REASON_BYTES_MAX, milliseconds};
+use crate::limits::milliseconds;
 use crate::new_message::NewMessage;
 use crate::requester;
 
@@ -257,7 +258,6 @@ impl Message {
 
     /// Rejects the message with a reason.
     pub(crate) fn reject_because(&self, reason: &str) {
-        let reason = truncated(reason);
         self.settle_alone(|out| {
             request::begin_settle_saying(out, 0, Verdict::Reject, (false, false), reason)
         });
@@ -265,13 +265,13 @@ impl Message {
 
     /// Rejects the message, and keeps it also without a dead-letter destination.
     pub(crate) fn dead_letter(&self, reason: &str) {
-        self.settle_alone(|out| request::begin_dead_letter(out, 0, false, truncated(reason)));
+        self.settle_alone(|out| request::begin_dead_letter(out, 0, false, reason));
     }
 
     /// Nacks the message with a reason. The queue's retry settings take precedence over `delay`, if
     /// the broker supports that.
     pub(crate) fn nack_because(&self, reason: &str, delay: Duration) {
-        let (reason, milliseconds) = (truncated(reason), milliseconds(delay).max(1));
+        let milliseconds = milliseconds(delay).max(1);
         let has_fallback_delay = self.origin.client.current_status().has_fallback_delay;
         self.settle_alone(|out| {
             if has_fallback_delay {
@@ -280,6 +280,18 @@ impl Message {
             let verdict = Verdict::NackFor { milliseconds };
             request::begin_settle_saying(out, 0, verdict, (false, false), reason)
         });
+    }
+
+    /// Ends the delivery of a canceled job, which frees its prefetch slot and its ordering key. If
+    /// the job still exists, it is requeued without a failed attempt.
+    pub(crate) async fn release(&self) {
+        let client = &self.origin.client;
+        let handle = self.delivered.open().filter(|_| self.delivered.epoch == client.epoch());
+        let Some(handle) = handle else { return };
+        if client.try_send_command(Command::Release { handle }).is_err() {
+            // If the connection has ended, so has the delivery.
+            let _ = self.snooze(0).await;
+        }
     }
 
     fn settle_alone(&self, begin: impl FnOnce(&mut Vec<u8>) -> OpenFrame) {
@@ -292,8 +304,4 @@ impl Message {
         let settling = Settling { verdict, is_upto };
         self.origin.client.settle_all(settling, std::slice::from_ref(self)).await
     }
-}
-
-fn truncated(reason: &str) -> &str {
-    reason.split_at(reason.floor_char_boundary(REASON_BYTES_MAX)).0
 }

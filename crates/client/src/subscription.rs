@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
 
+use courant_wire::MessageId;
 use courant_wire::binary::{self, Verdict};
 use courant_wire::limits::NAME_BYTES_MAX;
 use futures_core::Stream;
@@ -242,6 +243,18 @@ impl Subscription {
         Message::new(delivered, Arc::clone(&self.origin))
     }
 
+    /// Returns a job that the broker has canceled. Call this after [`Self::poll_message`] has
+    /// returned `Pending`, so that a cancel never overtakes the delivery of its job.
+    pub(crate) fn take_canceled(&self) -> Option<(Arc<Origin>, MessageId)> {
+        let mut state = self.inbox.lock();
+        // A run that has arrived since then has also woken the reader.
+        if !state.runs.is_empty() {
+            return None;
+        }
+        let id = state.canceled.pop_front()?;
+        Some((Arc::clone(&self.origin), id))
+    }
+
     pub(crate) fn poll_message(
         &mut self,
         context: &mut Context<'_>,
@@ -307,6 +320,8 @@ struct InboxState {
     runs: VecDeque<Run>,
     /// Messages that the reader had buffered when it stopped.
     unread: VecDeque<Delivered>,
+    /// The canceled jobs that the worker has yet to learn about.
+    canceled: VecDeque<MessageId>,
     /// The number of messages in `runs`, and the size of their frames.
     messages: usize,
     bytes: usize,
@@ -350,6 +365,15 @@ impl Inbox {
         Ok(())
     }
 
+    /// Tells the worker about a canceled job. Beyond the limit, a rejected extension does that.
+    pub(crate) fn add_canceled(&self, id: MessageId) {
+        let mut state = self.lock();
+        if self.subscribe.is_worker && state.canceled.len() < self.subscribe.waiting_max().0 {
+            state.canceled.push_back(id);
+            wake(state);
+        }
+    }
+
     fn take(&self) -> Option<Run> {
         let mut state = self.lock();
         let run = state.runs.pop_front()?;
@@ -362,6 +386,7 @@ impl Inbox {
     pub(crate) fn clear(&self) -> VecDeque<Delivered> {
         let mut state = self.lock();
         (state.messages, state.bytes) = (0, 0);
+        state.canceled.clear();
         let (mut unread, runs) =
             (std::mem::take(&mut state.unread), std::mem::take(&mut state.runs));
         drop(state);

@@ -15,7 +15,8 @@ use courant_e2e::campaign;
 use courant_e2e::figures::Figures;
 use courant_e2e::scenario::cluster::{self, join, resize, sandbox, upgrade};
 use courant_e2e::scenario::{
-    abuse, backlog, backup, fulldisk, logins, outages, scale, udp, volume, waiting, webhook,
+    abuse, backlog, backup, fulldisk, logins, lookups, outages, scale, udp, volume, waiting,
+    webhook,
 };
 use courant_e2e::sql;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -32,6 +33,8 @@ enum Campaign {
     Backlog(backlog::Plan),
     /// Memory, restart and drain of a long backlog in each state, under a memory cap
     Waiting(waiting::Plan),
+    /// CPU time of status, cancel and result after a restart, beside a million messages
+    Lookups(lookups::Plan),
     /// Backups under full load: what they do to confirms, and what is restored from them
     Backup(backup::Plan),
     /// Stalled readers, consumers that never ack, a flood, and a healthy pair, under a memory cap
@@ -141,6 +144,7 @@ impl Campaign {
             Self::Fulldisk(plan) => fulldisk::run(plan, folder, &bar("cycles")),
             Self::Backlog(plan) => backlog::run(plan, data, &bar("messages")),
             Self::Waiting(plan) => waiting::run(plan, &bar("messages")),
+            Self::Lookups(plan) => lookups::run(plan, folder, &bar("messages")),
             Self::Backup(plan) => backup::run(plan, folder, &bar("steps")),
             Self::Abuse(plan) => abuse::run(plan, data, &bar("start")),
             Self::Outages(plan) => outages::run(plan, data, &bar("outages")),

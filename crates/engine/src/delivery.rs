@@ -202,6 +202,11 @@ impl Cause {
     /// The number of causes. They are numbered from 1.
     pub const COUNT: usize = 14;
 
+    /// Returns true for the causes that dead-letter a message if it has a destination.
+    pub(crate) fn is_death(self) -> bool {
+        matches!(self, Self::Rejected | Self::Expired | Self::Overflow | Self::MaxAttempts)
+    }
+
     /// Returns the name that the protocols and logs use.
     pub fn as_str(self) -> &'static str {
         self.into()

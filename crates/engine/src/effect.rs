@@ -51,6 +51,17 @@ pub struct Cancelled {
     pub cause: Cause,
 }
 
+/// A job that was canceled while a worker held it.
+#[derive(Debug, Clone, Copy)]
+pub struct CanceledJob {
+    /// The worker's session.
+    pub session: Key,
+    /// Its subscription.
+    pub subscription: SubscriptionId,
+    /// The job's sequence number.
+    pub seq: u64,
+}
+
 /// Messages that left a queue without an ack and were not dead-lettered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dropped {
@@ -94,6 +105,8 @@ pub struct FailedDelivery {
     pub session: Option<SessionId>,
     /// The start of the consumer's reason.
     pub reason: String,
+    /// The details that followed the reason.
+    pub details: String,
 }
 
 /// What one or more steps of the engine ask for, in order.
@@ -105,6 +118,8 @@ pub struct Effects {
     pub runs: Vec<DeliveryRun>,
     /// Subscriptions that ended.
     pub cancelled: Vec<Cancelled>,
+    /// The jobs whose workers have to be told.
+    pub canceled_jobs: Vec<CanceledJob>,
     /// Transient messages whose body one queue does not need any more, once per queue.
     pub freed: Vec<u64>,
     /// Pages of chunks to be loaded, for [`Engine::install_page`](crate::Engine::install_page);
@@ -153,6 +168,7 @@ impl Effects {
         self.deliveries.clear();
         self.runs.clear();
         self.cancelled.clear();
+        self.canceled_jobs.clear();
         self.freed.clear();
         self.wanted.clear();
         self.left.clear();
@@ -166,6 +182,7 @@ impl Effects {
     pub fn is_empty(&self) -> bool {
         self.runs.is_empty()
             && self.cancelled.is_empty()
+            && self.canceled_jobs.is_empty()
             && self.freed.is_empty()
             && self.wanted.is_empty()
     }

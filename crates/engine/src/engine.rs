@@ -267,7 +267,12 @@ impl Engine {
                 let comes = origin.is_none_or(|from| {
                     self.remove((from.queue, from.cause), &[(from.seq, from.seq)])
                 });
-                self.arrive((seq, size, comes), conditions, targets) || origin.is_some() && comes
+                let has_arrived = if conditions.first_seq == 0 || self.indexes_first_seq(seq) {
+                    self.arrive((seq, size, comes), conditions, targets)
+                } else {
+                    self.arrive_unindexed((seq, size, comes), conditions, targets)
+                };
+                has_arrived || origin.is_some() && comes
             }
             Record::Settled { queue, cause, ranges } => self.remove((queue, cause), ranges),
             Record::Acked { each } => {
@@ -315,6 +320,16 @@ impl Engine {
             });
         }
         has_changed
+    }
+
+    #[cold]
+    fn arrive_unindexed(
+        &mut self,
+        message: (u64, u32, bool),
+        conditions: &Conditions,
+        targets: Targets<'_>,
+    ) -> bool {
+        self.arrive(message, &Conditions { first_seq: 0, ..*conditions }, targets)
     }
 
     /// Takes messages out that were settled, or notes that they were where the queue keeps them.
@@ -372,6 +387,9 @@ impl Engine {
             self.volatile.durable_remains.push(Remains { _chunks: queue.stored.chunks });
         }
         for exchange in loose {
+            if queue.policies.durable && !queue.policies.auto_delete {
+                self.volatile.deserted.insert(exchange);
+            }
             self.lost_binding(exchange);
         }
         true
@@ -454,6 +472,10 @@ impl Engine {
                 self.volatile.pending.namespaces.remove(name);
             }
             Record::Bound { exchange, queue, key } | Record::Unbound { exchange, queue, key } => {
+                let is_durable = self.queues.get(queue).is_some_and(|it| it.policies.durable);
+                if is_durable && matches!(record, Record::Unbound { .. }) {
+                    self.volatile.deserted.insert(exchange);
+                }
                 self.follow_binding(exchange, Target::Queue(queue), key);
             }
             Record::ExchangeBound { from, to, key } | Record::ExchangeUnbound { from, to, key } => {
@@ -488,6 +510,7 @@ impl Engine {
             }
             Record::ExchangeDeleted { id } => {
                 self.volatile.pending.gone_exchanges.remove(&id);
+                self.volatile.deserted.remove(&id);
                 let bindings = self.volatile.bindings.forget_exchange(id);
                 let bound = bindings.iter().flat_map(Table::iter).map(|(_, target)| target);
                 for queue in self.session_queues_among(id, bound) {

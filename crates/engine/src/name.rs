@@ -119,6 +119,8 @@ impl ExchangeId {
 
 impl QueueId {
     pub(crate) const TRANSIENT: u32 = 1 << 31;
+    /// The queue of a delivery whose message has been canceled. No queue has this ID.
+    pub(crate) const CANCELED: Self = Self(u32::MAX);
 
     /// Returns true if the queue is part of the durable state and survives a restart.
     pub fn is_durable(self) -> bool {

@@ -79,8 +79,8 @@ pub struct Frame<'a> {
     pub term: u64,
     /// The ledger's facts, covered by the header checksum.
     pub head: &'a [u8],
-    /// Message properties and payload, covered by the body checksum. Empty in
-    /// [`Store::scan`](crate::Store::scan), which does not read bodies.
+    /// Message properties and payload, covered by the body checksum. It can be empty in
+    /// [`Store::scan`](crate::Store::scan).
     pub body: &'a [u8],
     /// Length of the body, also where `body` was not read.
     pub body_len: u32,

@@ -201,7 +201,7 @@ impl Store for Memory {
         for batch in &batches {
             for (_, frame) in batch.frames() {
                 let is_shown = frame.seq >= origin(&origins, frame.lane);
-                if is_shown && visit(Frame { body: &[], ..frame }).is_break() {
+                if is_shown && visit(frame).is_break() {
                     return Ok(());
                 }
             }

@@ -188,7 +188,7 @@ pub trait Store: Send + Sync {
     fn read(&self, lane: LaneId, seq: Seq, into: &mut Vec<u8>) -> Result<(), ReadError>;
 
     /// Shows the frames of a lane with seqs from the first to the last that are there, needed or
-    /// not, in order and without their bodies, as [`Store::scan`] does. Passes over damaged places:
+    /// not, in order and without their bodies. Passes over damaged places:
     /// what they hid is not shown. Reads much; not for a network thread.
     fn heads(
         &self,
@@ -198,8 +198,8 @@ pub trait Store: Send + Sync {
     ) -> Result<(), ReadError>;
 
     /// Shows all of the caller's frames that were committed before [`Store::start`] and are not
-    /// below the origin of their lane, in append order, without their bodies (`body` is empty,
-    /// `body_len` is true), until `visit` breaks.
+    /// below the origin of their lane, in append order, until `visit` breaks. A store that does not
+    /// have a body at hand leaves it empty, and no body is verified.
     fn scan(&self, visit: &mut dyn FnMut(Frame<'_>) -> ControlFlow<()>) -> Result<(), ScanError>;
 
     /// Starts the log thread. Before it only [`Store::scan`] and [`Store::read`] are of use.

@@ -14,6 +14,7 @@ const NAMES: &[&str] = &[
     "powercut",
     "fulldisk",
     "backlog",
+    "lookups",
     "waiting",
     "backup",
     "abuse",

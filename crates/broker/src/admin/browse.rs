@@ -34,6 +34,9 @@ pub struct BrowsedMessage {
     #[serde(with = "serde_bytes")]
     pub(crate) body: Vec<u8>,
     arrival: Arrival,
+    /// The details that followed `reason`.
+    #[serde(skip)]
+    pub(crate) details: String,
 }
 
 /// The source of the time at which a message entered its queue.
@@ -152,6 +155,13 @@ impl ShardSession {
         messages.iter().map(time).collect()
     }
 
+    /// Returns when a durable message of this shard was stored, while the WAL has its record.
+    pub(crate) async fn stored_time(&self, seq: u64) -> Option<u64> {
+        let shard = Arc::clone(&self.shard);
+        let logged = tasks::blocking(move || shard.logged_times(&[seq])).await;
+        logged.get(&seq).map(|it| self.now().to_wall(*it).0)
+    }
+
     /// Like `browse` for a queue of this shard, but can include retained messages.
     pub(crate) async fn browse_more(
         &mut self,
@@ -242,10 +252,11 @@ impl Shard {
         }
         let Some(body) = self.read_body(seq, is_durable)? else { return Ok(None) };
         let id = MessageId { shard: self.number, seq };
-        let (deliveries, reason) = (attempts.deliveries, self.text_of(note));
-        let failed = attempts.failed;
+        let (deliveries, failed, said) = (attempts.deliveries, attempts.failed, self.text_of(note));
+        let (reason, details) = courant_engine::split_details(&said);
+        let (reason, details) = (reason.to_owned(), details.to_owned());
         let arrival = if is_durable { Arrival::Logged } else { Arrival::Estimated };
-        Ok(Some(BrowsedMessage { id, state, deliveries, failed, reason, body, arrival }))
+        Ok(Some(BrowsedMessage { id, state, deliveries, failed, reason, body, arrival, details }))
     }
 }
 

@@ -400,8 +400,12 @@ impl Call for ExplainQueue<'_> {
         findings.extend(explain_retained(&queue.counts));
         findings.extend(session.explain_components(name).await);
         // The troubles can include some of the later findings.
-        let mut seen = std::collections::HashSet::new();
-        findings.retain(|it| seen.insert(it.sentence.clone()));
+        let mut seen = Vec::<String>::new();
+        findings.retain(|Finding { sentence, .. }| {
+            let is_new = !seen.iter().any(|it| it.starts_with(sentence));
+            seen.push(sentence.clone());
+            is_new
+        });
         Ok(findings)
     }
 }

@@ -14,21 +14,38 @@ use courant_engine::{QueueOwner, Refusal};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A few unroutable messages are normal while an application declares its bindings.
-const UNROUTABLE_MIN: u64 = 10;
+/// A few unroutable messages or denials are normal while an application starts.
+const REPEATS_MIN: u64 = 10;
+/// The number of duplicates from which on a queue that gets nothing else is reported.
+const DUPLICATES_MIN: u64 = 50;
 
 impl Session {
-    /// Returns the findings of all shards that respond. The overview reports the others.
+    /// Returns the findings of all shards, and names those that do not respond.
     pub(super) async fn explain_elsewhere(&mut self) -> Vec<Finding> {
         let others = self.router.gather(FindElsewhere.request()).await;
-        let others = others.into_iter().filter_map(|(_, part)| part.flatten().ok());
+        let others = others.into_iter().map(|(shard, part)| (shard, part.flatten()));
         let (mut all, mut stuck) = (Vec::new(), BTreeMap::<_, u64>::new());
-        for part in others.chain(self.local().elsewhere()) {
+        let mut drops = BTreeMap::<_, Drops>::new();
+        for (shard, part) in others.chain([(self.here(), self.local().elsewhere())]) {
+            let part = part.unwrap_or_else(|refusal| {
+                let cause = refusal.summary();
+                let sentence =
+                    format!("Shard {shard} has not reported its dropped messages: {cause}.");
+                let findings = vec![Finding::new(sentence, "courant cluster status")];
+                Elsewhere { findings, ..Elsewhere::default() }
+            });
             all.extend(part.findings);
             for (namespace, count) in part.stuck {
                 *stuck.entry(namespace).or_default() += count;
             }
+            for it in part.drops {
+                let sum = drops.entry((it.object.clone(), it.reason.clone()));
+                let sum = sum.or_insert_with(|| Drops { count: 0, ..it.clone() });
+                (sum.count, sum.age_ms) = (sum.count + it.count, sum.age_ms.min(it.age_ms));
+                sum.is_from_schedule |= it.is_from_schedule;
+            }
         }
+        all.extend(drops.values().filter_map(|it| self.local().explain_drops(it)));
         if all.len() > STUCK_MAX {
             all.truncate(STUCK_MAX);
             all.push(Finding::new("There are more drops or stuck MQTT clients.", ""));
@@ -46,23 +63,49 @@ impl Session {
 }
 
 /// The findings of one shard that the user may inspect.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Elsewhere {
     findings: Vec<Finding>,
+    #[serde(default)]
+    drops: Vec<Drops>,
     /// Each other namespace with the number of its stuck queues.
     stuck: Vec<(String, u64)>,
+}
+
+/// The [`RecentDrops`] of one object in the session's namespace.
+#[derive(Clone, Serialize, Deserialize)]
+struct Drops {
+    object: String,
+    reason: String,
+    count: u64,
+    age_ms: u64,
+    denied_user: Option<String>,
+    is_from_schedule: bool,
 }
 
 impl ShardSession {
     fn elsewhere(&self) -> Result<Elsewhere, Refusal> {
         let (view, now_ms) = (self.view()?, self.now_ms());
         let drops = self.shard.losses.recent(now_ms);
-        let drops = drops.iter().filter(|it| view.sees_in(&it.namespace, &it.object));
-        let drops = drops.filter_map(|it| self.explain_drops(it, now_ms));
+        // Duplicates are normal, unless a constant key makes them of nearly all messages.
+        let is_relevant = |it: &RecentDrops| {
+            let is_starved = |row: Row| row.lately().published * 20 <= it.count;
+            it.reason != "duplicate"
+                || it.count >= DUPLICATES_MIN && self.current_row(&it.object).is_ok_and(is_starved)
+        };
+        // The name of a user is only for those who may inspect everything.
+        let drops = drops.into_iter().filter(|it| view.sees_in(&it.namespace, &it.object));
+        let drops =
+            drops.filter(|it| is_relevant(it) && (it.denied_user.is_none() || view.sees_all()));
+        let drops = drops.map(|it| {
+            let RecentDrops { object, count, denied_user, is_from_schedule, .. } = it;
+            let (reason, age_ms) = (it.reason.to_owned(), now_ms.saturating_sub(it.last_ms));
+            Drops { object, reason, count, age_ms, denied_user, is_from_schedule }
+        });
         let sessions = view.sessions().filter_map(|it| self.explain_session(it));
-        let findings = sessions.take(STUCK_MAX + 1).chain(drops).collect();
+        let findings = sessions.take(STUCK_MAX + 1).collect();
         let stuck = view.stuck_elsewhere(|id| self.shard.lock().engine.namespace_name(id));
-        Ok(Elsewhere { findings, stuck })
+        Ok(Elsewhere { findings, drops: drops.collect(), stuck })
     }
 
     /// Describes an MQTT session that loses messages or hangs. One that only waits is normal.
@@ -82,14 +125,30 @@ impl ShardSession {
         Some(Finding::new(format!("The MQTT client {client:?} {sentence}"), command))
     }
 
-    fn explain_drops(&self, drops: &RecentDrops, now_ms: u64) -> Option<Finding> {
-        let RecentDrops { reason, object, count, is_from_schedule, last_ms, .. } = drops;
-        let (cause, command) = match *reason {
-            "unroutable" if *count < UNROUTABLE_MIN && !is_from_schedule => return None,
+    fn explain_drops(&self, drops: &Drops) -> Option<Finding> {
+        let Drops { reason, object, count, is_from_schedule, age_ms, denied_user } = drops;
+        let (ago, is_rare) =
+            (duration((*age_ms).max(1)), *count < REPEATS_MIN && !is_from_schedule);
+        if let Some(user) = denied_user {
+            let sentence = format!(
+                "{object}: {count} requests were denied, the last one {ago} ago. User {user:?} lacks \
+                 the {reason} permission. Add it to the user's role, or correct the client."
+            );
+            return (!is_rare).then(|| Finding::new(sentence, "courant role ls"));
+        }
+        let (cause, command) = match &**reason {
+            "unroutable" if is_rare => return None,
             "unroutable" => (
-                "No binding has matched. Compare the publishers' routing keys with the bindings."
+                "No queue is bound for them. Compare the publishers' routing keys with the \
+                 bindings, and check that the subscribers still exist."
                     .to_owned(),
                 format!("courant ls bindings {}", self.typed("exchange", object)),
+            ),
+            "duplicate" => (
+                "Nearly all messages are duplicates. Check that publishers give each message its \
+                 own deduplication key."
+                    .to_owned(),
+                format!("courant show {}", self.typed("queue", object)),
             ),
             "slow-subscriber" => (
                 "A live subscriber reads too slowly. Use a durable one if every message matters."
@@ -99,7 +158,6 @@ impl ShardSession {
             _ => (format!("The reason is {reason}, and the log names the client."), String::new()),
         };
         let messages = plural(*count, "message was", "messages were");
-        let ago = duration(now_ms.saturating_sub(*last_ms).max(1));
         let sentence = format!("{object}: {messages} dropped, the last one {ago} ago. {cause}");
         Some(Finding::new(sentence, command))
     }

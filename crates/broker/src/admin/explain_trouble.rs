@@ -40,7 +40,11 @@ impl Session {
         all.extend(Box::pin(self.explain_elsewhere()).await);
         if all.is_empty() {
             let queues = plural(overview.queues, "queue", "queues");
-            let sentence = format!("No problems were found in the {queues} that you can inspect.");
+            let sentence = if sees_all && overview.queues == 0 {
+                "No problems were found. This namespace has no queues.".to_owned()
+            } else {
+                format!("No problems were found in the {queues} that you can inspect.")
+            };
             all.push(Finding::new(sentence, ""));
         }
         Ok(all)
@@ -98,12 +102,15 @@ impl ShardSession {
                 Trouble::Paused | Trouble::NoConsumers | Trouble::Blocked => {
                     // The details can require the consume permission.
                     let vague = || Finding::new("Messages are ready, but none is delivered.", "");
-                    Some(self.explain_deliveries(name, &queue).await.unwrap_or_else(vague))
+                    let mut it = self.explain_deliveries(name, &queue).await.unwrap_or_else(vague);
+                    it.sentence = format!("{} {}.", it.sentence, waiting(&row));
+                    Some(it)
                 }
                 Trouble::Full => self.explain_full(name, &queue),
                 Trouble::Unbound => self.explain_unbound(&row),
                 Trouble::Late => Some(self.explain_lateness(&row, &queue).await),
                 Trouble::DeadLetters => Some(self.explain_dead_letters(&row)),
+                Trouble::Looping if row.circling().is_some() => self.explain_circle(&row),
                 Trouble::Looping => self.explain_loop(&row, &queue),
                 _ => Some(self.explain_outcomes(trouble, &row, &queue)),
             });
@@ -163,6 +170,7 @@ impl ShardSession {
                 "Leases are expiring. {lately}, {timeouts} expired and {acked} ended with an ack. \
                  Restart consumers that hang, or give slow ones a longer lease."
             ),
+            Trouble::NotAcking if row.has_hung_consumer() => self.hung_consumer(row),
             Trouble::NotAcking => not_acking(row),
             Trouble::Growing => {
                 let Rates { published, settled, .. } = row.growth();
@@ -193,9 +201,18 @@ impl ShardSession {
 
     /// Describes work that is late, with the cause if its first messages show one.
     async fn explain_lateness(&mut self, row: &Row, queue: &ListedQueue) -> Finding {
-        let (name, counts) = (row.queue.name.as_str(), &row.queue.counts);
-        let (place, wait) = (self.typed("queue", name), duration(row.wait_ms()));
-        let symptom = format!("The oldest of {} ready messages has waited {wait}", counts.ready);
+        let name = row.queue.name.as_str();
+        let (place, symptom) = (self.typed("queue", name), waiting(row));
+        if row.is_only_postponed() {
+            let Outcomes { ms, delivered, .. } = row.lately();
+            let sentence = format!(
+                "No message is finished. In the last {}, consumers have taken {delivered}, and have \
+                 snoozed or returned them all.",
+                duration(ms)
+            );
+            let command = self.if_readable(name, format!("courant peek {place} --verbose"));
+            return Finding::new(sentence, command);
+        }
         if !row.is_passed_over() {
             let sentence = format!(
                 "{symptom}, and the backlog hardly shrinks. Add consumers, or make them faster."
@@ -227,6 +244,30 @@ impl ShardSession {
         );
         let command = format!("courant dlq ls {}", self.typed("queue", name));
         Finding::new(sentence, self.if_readable(name, command))
+    }
+
+    fn hung_consumer(&self, row: &Row) -> String {
+        let state = self.shard.lock();
+        let outbox = row.queue.holder.and_then(|it| state.outbox_of(it.session));
+        let client = outbox.map(|it| it.client().id.to_string()).filter(|it| !it.is_empty());
+        format!(
+            "One consumer{} holds messages, but has acknowledged none for {}, while the others keep \
+             working. Restart it if it hangs.",
+            client.map_or_default(|it| format!(", client {it:?},")),
+            duration(row.trend.held_ms())
+        )
+    }
+
+    fn explain_circle(&self, row: &Row) -> Option<Finding> {
+        let Repeated { seq, returns, .. } = row.circling()?;
+        let id = message_id(MessageId { shard: self.shard.number, seq });
+        let sentence = format!(
+            "Message {id} is in a retry loop. Consumers have dead-lettered it {returns} times, and \
+             it keeps coming back.{} Limit its retries in the consumer, or cancel it.",
+            self.last_reason(row)
+        );
+        let command = self.if_readable(row.queue.name.as_str(), format!("courant status {id}"));
+        Some(Finding::new(sentence, command))
     }
 
     fn explain_loop(&self, row: &Row, queue: &ListedQueue) -> Option<Finding> {
@@ -261,6 +302,14 @@ impl ShardSession {
             "" => String::new(),
             it => self.if_readable(queue.name.as_str(), format!(" The last reason was {it:?}.")),
         }
+    }
+}
+
+fn waiting(row: &Row) -> String {
+    let wait = duration(row.wait_ms().max(1));
+    match row.queue.counts.ready {
+        1 => format!("The only ready message has waited {wait}"),
+        count => format!("The oldest of {count} ready messages has waited {wait}"),
     }
 }
 

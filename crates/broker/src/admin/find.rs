@@ -1,7 +1,8 @@
 //! Searches the messages of all readable queues.
 //!
 //! A search is a scan in the order of shards, queue names and sequence numbers. Its cursor holds
-//! these three, so the broker keeps nothing between pages.
+//! these three, so the broker keeps nothing between pages. A search for an ID or a result skips to
+//! the messages that the engine's index names.
 
 use crate::admin::body_search;
 use crate::admin::browse::{BrowsedMessage, PREVIEW_BYTES_MAX, Step};
@@ -19,6 +20,7 @@ use courant_engine::{DeadLetters, Header, MessageId, MessageState, Name, Refusal
 use courant_wire::admin::{Find, FindBy, Found, FoundMessage, RESULT_BYTES_MAX};
 use memchr::memmem::Finder;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 /// The most messages that are examined under one lock.
@@ -59,19 +61,24 @@ impl ShardSession {
         }
     }
 
-    /// Returns the lowest sequence number that a match can have on this shard.
-    fn lowest_match(&self, id: MessageId, find: &Find) -> u64 {
-        let state = self.shard.lock();
-        let job_queue = find.queue.as_ref().and_then(|it| QueueRole::Results.owning_queue(it));
-        let queue = job_queue.and_then(|it| state.engine.queue_to_read(self.id, it).ok());
-        let seqs = state.history.new_seqs(id.seq).chain([id.seq]);
-        let mut events = seqs.flat_map(|seq| state.history.events(seq));
-        match (find.by, events.find(|it| Some(it.0) == queue && it.1.event == "acked")) {
-            // A result is stored with the ack, whose time can be up to a second too late.
-            (FindBy::Result, Some((_, it))) => state.timeline.seq_at(it.time.saturating_sub(1500)),
-            (FindBy::Result | FindBy::Id, _) if self.has_assigned(id) => id.seq,
-            _ => 0,
-        }
+    /// Looks up the messages that can have an ID, or that can be its result.
+    async fn look_up(&mut self, id: MessageId, find: &Find) -> Result<Known, Refusal> {
+        let (only, is_result) = (find.queue.as_deref(), find.by == FindBy::Result);
+        let is_wanted = |name: &str| {
+            only.is_none_or(|it| it == name)
+                && is_result == (QueueRole::of_name(name) == QueueRole::Results)
+        };
+        let (mut search, from_seq) = {
+            let engine = &self.shard.lock().engine;
+            (engine.descendants(self.id, id.seq, &is_wanted), engine.unindexed_below())
+        };
+        while !self
+            .step_with_pages(|it, effects| Ok(it.find_descendants(&mut search, effects)))
+            .await?
+        {}
+        let own = if is_result { Vec::new() } else { self.candidates(only, id.seq..=id.seq)? };
+        let own = own.into_iter().map(|queue| (queue, id.seq));
+        Ok(Known { from_seq, messages: search.found.into_iter().chain(own).collect() })
     }
 
     /// Returns why a message was dead-lettered into this queue, if only a redrive will help it.
@@ -103,6 +110,23 @@ impl ShardSession {
     }
 }
 
+/// The only messages that can match a search, among those from `from_seq` on.
+struct Known {
+    from_seq: u64,
+    messages: BTreeSet<(Name, u64)>,
+}
+
+impl Known {
+    /// Returns the seq after which the scan of a queue continues, and the size of that step.
+    fn step(&self, queue: &Name, after: u64, count: usize) -> Option<(u64, usize)> {
+        if after.saturating_add(1) < self.from_seq {
+            return Some((after, count));
+        }
+        let later = (queue.clone(), after.checked_add(1)?)..=(queue.clone(), u64::MAX);
+        self.messages.range(later).next().map(|(_, seq)| (seq - 1, 1))
+    }
+}
+
 /// Continues a search on one shard, after the message `seq` of the queue `from`.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Scan<'a> {
@@ -128,19 +152,28 @@ impl Call for Scan<'_> {
         let (started, mut page, by) = (Stopwatch::start(), Found::default(), find.by);
         let (text, id) = (Finder::new(&find.text), input::id(&find.text).ok());
         let items_max = if by == FindBy::Result { 1 } else { PAGE_ITEMS_MAX };
-        let lowest = id.map_or(0, |id| session.lowest_match(id, &find));
+        let sought = id.filter(|_| matches!(by, FindBy::Id | FindBy::Result));
+        let lowest = sought.filter(|id| session.has_assigned(*id)).map_or(0, |id| id.seq);
         let mut queues = match session.candidates(find.queue.as_deref(), lowest..=u64::MAX) {
             Err(Refusal::NoSuchQueue | Refusal::NotAllowed) if by == FindBy::Result => Vec::new(),
             queues => queues?,
         };
         queues.sort_unstable();
-        let is_left = |it: &&str| {
-            *it >= from && (by != FindBy::Result || QueueRole::of_name(it) == QueueRole::Results)
+        queues.retain(|it| {
+            it.as_str() >= from
+                && (by != FindBy::Result || QueueRole::of_name(it.as_str()) == QueueRole::Results)
+        });
+        let known = match sought {
+            Some(id) => session.look_up(id, &find).await?,
+            None => Known { from_seq: u64::MAX, messages: BTreeSet::new() },
         };
-        for queue in queues.iter().map(Name::as_str).filter(is_left).collect::<Vec<_>>() {
+        for name in &queues {
+            let queue = name.as_str();
             let mut next = Some(lowest.saturating_sub(1).max(if queue == from { seq } else { 0 }));
-            while let Some(after) = next {
-                let count = if page.scanned == 0 { PAGE_ITEMS_MAX } else { STEP_MESSAGES_MAX };
+            let count =
+                |page: &Found| if page.scanned == 0 { PAGE_ITEMS_MAX } else { STEP_MESSAGES_MAX };
+            while let Some((after, count)) = next.and_then(|it| known.step(name, it, count(&page)))
+            {
                 let (messages, more) = session.scan_step(queue, after, count).await?;
                 next = more;
                 for (index, it) in messages.iter().enumerate() {

@@ -1,14 +1,16 @@
 //! Follows a message by the ID that its publisher got, and cancels or retries it where it is.
 //!
 //! Each shard's history leads from that ID to the current ones. If it has no answer, a search
-//! finds the message and adds it to the history again.
+//! by ID finds the message in the index, and adds it to the history again.
 
+use crate::admin::browse::BrowsedMessage;
 use crate::admin::convert::{input, object};
 use crate::admin::moving::MoveMessages;
-use crate::clock::{EngineTime, Stopwatch};
+use crate::clock::{EngineTime, Stopwatch, WallTime};
 use crate::error::Refused;
-use crate::message::dead_letter::QUEUE;
+use crate::message::dead_letter::{LastDeath, QUEUE};
 use crate::message::destination::Destination;
+use crate::message::envelope;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
@@ -18,7 +20,7 @@ use courant_engine::internal::DELAYED;
 use courant_engine::internal::role::results_queue;
 use courant_engine::partition::shard_of_seq;
 use courant_engine::{MessageId, Refusal};
-use courant_wire::admin::{Find, FindBy, FoundMessage, MessageEvent, MessageStatus};
+use courant_wire::admin::{Failure, Find, FindBy, FoundMessage, MessageEvent, MessageStatus};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,7 +28,7 @@ use std::time::Duration;
 /// The most IDs of one message that a shard follows, counted from the newest.
 const IDS_MAX: usize = 100;
 /// The longest search for one message.
-const SEARCH_MS_MAX: u64 = 10_000;
+pub(super) const SEARCH_MS_MAX: u64 = 10_000;
 /// The longest time for which a moved message can be in neither of its queues.
 const MOVE_MS_MAX: u64 = 1000;
 /// How long a status waits for a message to leave its queue.
@@ -58,7 +60,7 @@ impl Session {
         only: Option<&str>,
         purpose: Purpose,
     ) -> Result<MessageStatus, Refused> {
-        let (id, started) = (input::id(text)?, Stopwatch::start());
+        let (id, started) = (self.resolve_id(text, only).await?, Stopwatch::start());
         let (mut status, is_old) = self.locate(id, only).await?;
         while status.state == "leaving" && started.passed_ms() < LEAVING_MS_MAX {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -88,7 +90,12 @@ impl Session {
             let find = find(FindBy::Result, only.map(results_queue));
             status.result = self.forgotten_result(id, &status, find).await?;
         }
-        if status.state == "unknown" && status.result.is_some() {
+        let mut has_result = status.result.is_some();
+        if purpose == Purpose::Status && status.state == "unknown" && scanned.is_ok() {
+            has_result =
+                self.search(find(FindBy::Result, only.map(results_queue))).await?.is_some();
+        }
+        if status.state == "unknown" && has_result {
             "acked".clone_into(&mut status.state);
         } else if status.state == "unknown" || is_action {
             scanned?;
@@ -158,6 +165,11 @@ impl Session {
             let wall_ms = |ms| now.to_wall(EngineTime(offset.add_to(ms))).0;
             let events = part.events.into_iter();
             all.events.extend(events.map(|it| MessageEvent { time: wall_ms(it.time), ..it }));
+            all.failures.extend(part.failures.into_iter().map(|mut it| {
+                it.time = it.time.map(wall_ms);
+                it
+            }));
+            all.published = all.published.or(part.published);
             all.since = all.since.max(wall_ms(part.since));
             published_ms = published_ms.max(wall_ms(time_ms));
         }
@@ -170,6 +182,7 @@ impl Session {
         let finished = ["leaving", "dead", "retained"];
         all.copies.order_by_key(|it| finished.iter().position(|state| *state == it.listed.state));
         all.events.order_by_key(|it| it.time);
+        all.failures.order_by_key(|it| it.time);
         // A delayed exchange holds a copy on each bound shard, and only some of them may match.
         if all.events.iter().any(|it| it.event == "moved") {
             all.events.retain(|it| it.event == "moved" || !it.queue.starts_with(DELAYED));
@@ -196,6 +209,7 @@ impl Session {
         purpose: Purpose,
     ) -> Result<u64, Refused> {
         let (is_cancel, mut count, started) = (purpose == Purpose::Cancel, 0, Stopwatch::start());
+        let id = &object::message_id(self.resolve_id(id, only).await?);
         loop {
             let is_last = started.passed_ms() > MOVE_MS_MAX;
             let status = self.message_status(id, only, purpose).await?;
@@ -206,7 +220,7 @@ impl Session {
                 return Err(Refused { refusal: Refusal::Ambiguous, sentence: text.into() });
             }
             let (mut is_moving, mut unmatched) = (status.state == "leaving", Vec::new());
-            for FoundMessage { queue, listed, .. } in &status.copies {
+            for copy @ FoundMessage { queue, listed, .. } in &status.copies {
                 let id = input::id(&listed.id)?;
                 let results = match (&*listed.state, shard_of_seq(id.seq)) {
                     ("retained", _) => continue,
@@ -225,6 +239,10 @@ impl Session {
                         unmatched.push((queue, id.seq));
                     }
                     Ok([Err(it)]) => return Err(Refused::about(*it, "the message's destination")),
+                    Ok(_) if is_cancel => {
+                        self.release_key(copy).await?;
+                        count += 1;
+                    }
                     _ => count += 1,
                 }
                 self.moved((if is_cancel { "remove" } else { "move" }, queue), &[id], results)
@@ -275,11 +293,17 @@ impl Call for Locate<'_> {
         let (mut status, is_own) = (MessageStatus::default(), session.has_assigned(id));
         let mut seqs: BTreeSet<_> = session.shard.lock().history.new_seqs(id.seq).collect();
         seqs.extend(is_own.then_some(id.seq));
+        let mut stored_failures = Vec::new();
         for &seq in seqs.iter().rev().take(IDS_MAX).rev() {
             for queue in session.candidates(only, seq..=seq)? {
                 let (next, _) = session.scan_step(queue.as_str(), seq.saturating_sub(1), 1).await?;
                 for it in next.iter().filter(|it| it.id.seq == seq) {
-                    status.copies.push(session.found(queue.as_str(), it, FindBy::Id).await);
+                    let copy = session.found(queue.as_str(), it, FindBy::Id).await;
+                    status.published = status
+                        .published
+                        .or(copy.listed.enqueued.filter(|_| it.first_id() == it.id));
+                    stored_failures.extend(session.last_failure(queue.as_str(), it));
+                    status.copies.push(copy);
                 }
             }
             // The events are read last, so that they explain why a copy is missing.
@@ -288,6 +312,26 @@ impl Call for Locate<'_> {
                 let queue = state.engine.readable_queue(session.id, queue)?.to_string();
                 only.is_none_or(|it| it == queue).then_some(MessageEvent { queue, ..event })
             }));
+            status.failures.extend(state.history.details(seq).filter_map(|(queue, failure)| {
+                let mut failure = failure.clone();
+                failure.queue = state.engine.readable_queue(session.id, queue)?.to_string();
+                only.is_none_or(|it| it == failure.queue).then_some(failure)
+            }));
+        }
+        if is_own
+            && status.published.is_none()
+            && !(status.events.is_empty() && status.copies.is_empty())
+        {
+            status.published = session.stored_time(id.seq).await;
+        }
+        for stored in stored_failures {
+            let is_same = |it: &Failure| {
+                (&it.stack, &it.host, it.duration_ms)
+                    == (&stored.stack, &stored.host, stored.duration_ms)
+            };
+            if !status.failures.iter().any(is_same) {
+                status.failures.push(stored);
+            }
         }
         let state = session.shard.lock();
         status.since = state.history.since_ms();
@@ -297,6 +341,21 @@ impl Call for Locate<'_> {
         let error_ms = state.timeline.age_ms(id.seq) / 15;
         let time_ms = state.timeline.time_of(id.seq).saturating_sub(error_ms);
         Ok((status, if is_new { time_ms } else { 0 }))
+    }
+}
+
+impl ShardSession {
+    /// Returns the details that are stored with a message, which outlast the history.
+    fn last_failure(&self, queue: &str, it: &BrowsedMessage) -> Option<Failure> {
+        if let Some(mut failure) = Failure::parse(&it.details) {
+            (failure.queue, failure.reason) = (queue.to_owned(), it.reason.clone());
+            return Some(failure);
+        }
+        let details = envelope::stored_details(envelope::decode(&it.body)?.properties);
+        let (mut failure, death) = (Failure::parse(details)?, LastDeath::read(&it.body)?);
+        let time_ms = self.shard.clock.now().to_engine(WallTime(death.time_ms)).0;
+        (failure.time, failure.queue, failure.reason) = (Some(time_ms), death.queue, death.error);
+        Some(failure)
     }
 }
 
@@ -321,7 +380,9 @@ impl Call for CancelCopy<'_> {
     async fn run(self, session: &mut ShardSession) -> Self::Reply {
         let Self { queue, seq } = self;
         let id = session.shard.lock().engine.queue_to_read(session.id, queue)?;
-        let step = session.step_with_pages(|it, effects| Ok(it.cancel_message(id, seq, effects)));
+        let now_ms = session.now_ms();
+        let step = session
+            .step_with_pages(|it, effects| Ok(it.cancel_message((id, seq), now_ms, effects)));
         let result = step.await?.then_some(()).ok_or(Refusal::NoSuchMessage);
         session.sync_settles().await.map(|()| vec![result])
     }

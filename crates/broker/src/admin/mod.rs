@@ -24,6 +24,7 @@ mod explain_trouble;
 pub(crate) mod find;
 pub(crate) mod follow;
 pub(crate) mod handlers;
+pub(crate) mod job_keys;
 mod json_escapes;
 pub(crate) mod list;
 pub(crate) mod lookups;

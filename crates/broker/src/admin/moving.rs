@@ -153,6 +153,6 @@ impl Shard {
         let Envelope { publisher, is_transient, payload, .. } = letter.envelope;
         let first = Some(letter.envelope.first_id(self.number, leaving.seq));
         let properties = &properties;
-        send(&Moved { to, name, publisher, first, is_transient, properties, payload })
+        send(&Moved { to, name, publisher, first, details: "", is_transient, properties, payload })
     }
 }

@@ -5,6 +5,7 @@ use crate::delivery::outbox::Outbox;
 use crate::error::CloseError;
 use crate::platform::tasks;
 use crate::shard::phase::Phase;
+use crate::shard::state::State;
 use courant_engine::{Engine, Refusal};
 use courant_storage::{Purpose, Urgency};
 use std::pin::pin;
@@ -108,6 +109,10 @@ impl Broker {
         let close = move || {
             inner.shard.close_sessions(inner.shard.closing_error());
             if let Ok(mut state) = inner.shard.lock_intact() {
+                if !inner.shard.is_replicated() {
+                    let State { engine, effects, .. } = &mut *state;
+                    engine.defer_claims(inner.shard.clock.now_ms(), effects);
+                }
                 inner.shard.flush_settles(&mut state);
             }
             inner.jobs.stop();

@@ -18,6 +18,7 @@ use crate::shard::Shard;
 use crate::shard::local_log::LocalLog;
 use crate::shard::phase::Phase;
 use crate::sharding::topology::{namespaces, table};
+use crate::stats::history::History;
 use courant_engine::limits::SEQ_BLOCK;
 use courant_engine::partition::shard_of_seq;
 use courant_engine::{Engine, Principal, Record, Refusal};
@@ -40,6 +41,7 @@ const PROGRESS_MS: u64 = 1_000;
 /// The state with which a broker starts.
 pub(crate) struct Resumed {
     pub(crate) engine: Engine,
+    pub(crate) history: History,
     pub(crate) replayed: Replayed,
     pub(crate) clock: Clock,
     /// Whether the previous term has recorded all its deliveries.
@@ -137,11 +139,13 @@ impl Broker {
     ) -> Result<Self, OpenError> {
         Handle::try_current().map_err(|_| OpenError::NoRuntime)?;
         let watch = Stopwatch::start();
-        let (engine, replayed) = recovery::replay(&**store, SHARD, options.chunk_bytes_max)?;
+        let (engine, history, replayed) =
+            recovery::recover(&**store, SHARD, options.chunk_bytes_max, true)?;
         let keeper = disk.map_or_else(|| Keeper::Store(Arc::clone(store)), Keeper::Disk);
         let clock = Clock::start(options.clocks(), keeper, replayed.last_stamp_ms);
         let was_clean = log.as_ref().is_none_or(|log| log.clean);
-        let resumed = Resumed { engine, replayed, clock, was_clean, log, watch, partition };
+        let resumed =
+            Resumed { engine, history, replayed, clock, was_clean, log, watch, partition };
         Self::resume(store, resumed, options)
     }
 
@@ -152,8 +156,9 @@ impl Broker {
         options: Options,
     ) -> Result<Self, OpenError> {
         let runtime = Handle::try_current().map_err(|_| OpenError::NoRuntime)?;
-        #[cfg_attr(not(feature = "testing"), expect(unused_mut, reason = "for the switch"))]
-        let Resumed { mut engine, replayed, clock, was_clean, log, watch, partition } = resumed;
+        let Resumed { mut engine, history, replayed, clock, was_clean, log, watch, partition } =
+            resumed;
+        engine.begin_reservations(clock.now_ms());
         let mut opening = engine.opening();
         if let Record::Opened { block, .. } = &mut opening {
             *block = block_of_term(*block, partition.as_ref().map(|it| it.shard))?;
@@ -161,8 +166,13 @@ impl Broker {
         let first = Shard::first_seq(&opening).ok_or(OpenError::Numbers)?;
         #[cfg(feature = "testing")]
         let (opening, first) = options.testing.opening(&mut engine).unwrap_or((opening, first));
-        let shard =
-            Arc::new(Shard::new(SHARD, engine, replayed.last_seq, Arc::clone(store), clock));
+        let shard = Arc::new(Shard::new(
+            SHARD,
+            (engine, history),
+            replayed.last_seq,
+            Arc::clone(store),
+            clock,
+        ));
         if let Some(partition) = partition {
             shard.lock().engine.set_partition(partition.shard, partition.layout.get());
             let _ = shard.partition.set(Partition { runtime: runtime.clone(), ..partition });

@@ -23,6 +23,7 @@ use crate::options::Options;
 use crate::platform::threads::{self, JoinHandle};
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
+use crate::shard::state::State;
 use crate::stats::Stats;
 use courant_engine::partition::Layout;
 use courant_storage::{AppendError, Disk, FORMAT_VERSION, LaneId, ReadError, Store};
@@ -98,7 +99,8 @@ impl Replica {
         peers: Arc<dyn Peers>,
     ) -> Result<Self, OpenError> {
         let (local, recovered) = LocalWal::open(Arc::clone(&disk), &options, peers.shards())?;
-        let (engine, replayed) = recovery::replay(&local.wal, SHARD, options.chunk_bytes_max)?;
+        let (engine, history, replayed) =
+            recovery::recover(&local.wal, SHARD, options.chunk_bytes_max, false)?;
         if replayed.is_mended {
             return Err(OpenError::CorruptSnapshot);
         }
@@ -107,7 +109,7 @@ impl Replica {
         let shared = Arc::new(Shared::new(local, peers, corrupt.map(|it| it.seq.0).collect()));
         let store = Arc::new(ReplicatedStore::follower(Arc::clone(&shared)));
         let clock = Clock::start(options.clocks(), Keeper::Disk(disk), replayed.last_stamp_ms);
-        let shard = Arc::new(Shard::new(SHARD, engine, replayed.last_seq, store, clock));
+        let shard = Arc::new(Shard::new(SHARD, (engine, history), replayed.last_seq, store, clock));
         let peers = Arc::clone(&shared.peers);
         let _ = shard.pushes.format_check.set(Box::new(move |format| peers.check_format(format)));
         shard.set_limits(&options.limits);
@@ -184,8 +186,10 @@ impl Replica {
         let Some(Follower { replay, .. }) = &mut self.follower else { return Ok(()) };
         // A snapshot must never see a part of an entry, so an error also stops compaction.
         let mut state = shard.lock_intact().map_err(|it| ApplyError::Failed(it.to_string()))?;
+        replay.now_ms = shard.clock.now_ms();
         for frame in entry.records.frames() {
-            if let Err(error) = replay.take(&mut state.engine, &*shard.store, &frame) {
+            let State { engine, history, .. } = &mut *state;
+            if let Err(error) = replay.take((engine, history), &*shard.store, &frame) {
                 shard.is_poisoned.store(true, Ordering::Release);
                 return Err(match error {
                     OpenError::Snapshot(_) => ApplyError::Corrupt(error.to_string()),
@@ -213,6 +217,7 @@ impl Replica {
         compaction.join().ok()?.hand_over(&mut replayed);
         let ReplicaHandle { shared, shard } = &self.handle;
         let engine = std::mem::take(&mut shard.lock_intact().ok()?.engine);
+        let history = std::mem::take(&mut shard.lock().history);
         shard.clock.set(shard.clock.now_ms().max(replayed.last_stamp_ms));
         clock.note_shard(
             shard.partition.get().map_or(0, |it| it.shard),
@@ -222,7 +227,8 @@ impl Replica {
         let clock = shard.clock.for_leader(clock);
         let store = ReplicatedStore::leader(Arc::clone(shared), proposer, &self.options);
         let partition = shard.partition.get().cloned();
-        let resumed = Resumed { engine, replayed, clock, was_clean, log: None, watch, partition };
+        let resumed =
+            Resumed { engine, history, replayed, clock, was_clean, log: None, watch, partition };
         let peers = Arc::clone(&shared.peers);
         Some(Promotion { store: Arc::new(store), peers, resumed, options: self.options.clone() })
     }
@@ -346,7 +352,10 @@ impl Broker {
         let (watch, clock) = (Stopwatch::start(), &shard.clock);
         let is_busy = || {
             // A claim can be deferred only after its session has ended, which takes a moment.
-            let _ = shard.update(|it| it.engine.defer_claims(clock.now_ms(), &mut it.effects));
+            // Without homes, the next leader may run an earlier release, so the claims stay.
+            if shard.lock().engine.has_home_format() {
+                let _ = shard.update(|it| it.engine.defer_claims(clock.now_ms(), &mut it.effects));
+            }
             let state = shard.lock();
             let is_mqtt = |outbox: &Arc<Outbox>| outbox.client().door == "mqtt";
             state.engine.open_deliveries() > 0 || state.outboxes().iter().any(is_mqtt)

@@ -6,7 +6,7 @@ use crate::delivery::outlet::{Discard, Message, Outlet, Tag};
 use crate::delivery::pending::{Item, Queue};
 use crate::limits::SHARD;
 use crate::memory::pool::{Reservation, SMALL_BYTES_MAX};
-use courant_engine::Delivery;
+use courant_engine::{Delivery, MessageId};
 use courant_storage::Batch;
 
 /// The size from which bodies are announced to the outlet.
@@ -225,10 +225,13 @@ impl Pipe {
     }
 }
 
-/// Reports the end of a subscription or of the session. Ignores any other item.
+/// Reports the end of a job, a subscription or the session. Ignores any other item.
 fn announce_end(outlet: &mut dyn Outlet, item: &Item) {
     match item {
         Item::Cancelled(tag, cause) => outlet.cancelled(*tag, *cause),
+        Item::JobCanceled(tag, seq) => {
+            outlet.job_canceled(*tag, MessageId { shard: SHARD, seq: *seq });
+        }
         Item::Refused(refusal) => outlet.refused(*refusal),
         Item::Explained(refused) => outlet.refused_because(refused),
         Item::ClosedByAdmin => outlet.closed_by_admin(),

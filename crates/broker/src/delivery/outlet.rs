@@ -150,6 +150,11 @@ pub trait Outlet: Send {
     /// Notifies the client that a subscription has been canceled.
     fn cancelled(&mut self, tag: Tag, cause: Cause);
 
+    /// Notifies a worker that a job which it holds has been canceled.
+    fn job_canceled(&mut self, tag: Tag, id: MessageId) {
+        let _ = (tag, id);
+    }
+
     /// Notifies the client that an alarm blocks publishing.
     fn blocked(&mut self, alarm: Alarm);
 

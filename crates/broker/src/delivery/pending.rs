@@ -29,6 +29,8 @@ pub(crate) enum Item {
     Live(usize, Box<(Arc<dyn LiveFormat>, Arc<LiveRun>)>),
     /// A subscription ended.
     Cancelled(Tag, Cause),
+    /// The job with this seq was canceled.
+    JobCanceled(Tag, u64),
     /// An alarm was raised.
     Blocked(Alarm),
     /// A publish has waited for an alarm.

@@ -25,6 +25,7 @@ pub(super) fn decoded(seen: &Seen<'_>, scratch: &mut Scratch) -> RecordSeen {
         (Page::KIND_WITH_MORE, _) => "snapshot-page-with-more",
         (Page::KIND_EXTENDED, _) => "snapshot-page-extended",
         (codec::SNAPSHOT_ROOT, _) => "snapshot-root",
+        (codec::SNAPSHOT_HISTORY, _) => "snapshot-history",
         (_, Some(name)) => {
             match codec::decode((kind, version), (seq.0, body_len), head, scratch) {
                 Ok(record) => describe(&record, &mut fields),

@@ -192,17 +192,19 @@ impl Upkeep {
     fn choose_format(&self) {
         let shard = &*self.shard;
         let threshold = Stats::get(&shard.memory.index_bytes_max) / EXTENDED_SHARES;
-        let is_needed = {
-            let engine = &mut shard.lock().engine;
-            !engine.has_extended_snapshots() && engine.index_usage().entries > threshold
-        };
         // A snapshot can be copied to any member of a cluster, so all must be able to read it.
-        let may_extend = || match shard.pushes.format_check.get() {
+        let check = || match shard.pushes.format_check.get() {
             Some(check) => check(EXTENDED_SNAPSHOT_FORMAT).is_ok(),
             None => !shard.is_replicated(),
         };
-        if is_needed && may_extend() {
-            shard.lock().engine.extend_snapshots();
+        if shard.lock().engine.has_extended_snapshots() {
+            return;
+        }
+        let is_supported = check();
+        let engine = &mut shard.lock().engine;
+        engine.allow_extended_snapshots(is_supported);
+        if is_supported && engine.index_usage().entries > threshold {
+            engine.extend_snapshots();
         }
     }
 
@@ -256,17 +258,20 @@ impl Upkeep {
         let shard = Arc::clone(&self.shard);
         let usage = shard.store.usage();
         let is_mended = shard.is_mended.swap(false, Ordering::AcqRel);
-        let (made, freeing) = {
+        let (made, freeing, unindexed_below, history) = {
             let mut state = shard.lock_intact().map_err(|_| GivenUp)?;
             self.loads = state.engine.loaded_pages();
             let made = state.engine.snapshot(&mut self.next_page);
-            ((made, state.applied_seq), state.freeing)
+            // On a full disk, the space for the history goes to acks.
+            let history = (!usage.is_full).then(|| state.history.lasting_part());
+            ((made, state.applied_seq), state.freeing, state.engine.unindexed_below(), history)
         };
         let term = shard.term.load(Ordering::Relaxed);
         let stamp_ms = shard.clock.now_ms();
         let mut writing = Writing::new(
             (shard.number, term, stamp_ms),
             made,
+            (unindexed_below, &history.map_or_default(|it| it.encode())),
             &mut self.next_page,
             self.in_flight_bytes_max,
         );

@@ -20,6 +20,8 @@ pub(crate) struct Moved<'a> {
     /// The original publisher.
     pub(crate) publisher: &'a [u8],
     pub(crate) first: Option<FirstId>,
+    /// The details of the failure that has made it a dead letter.
+    pub(crate) details: &'a str,
     pub(crate) is_transient: bool,
     pub(crate) properties: &'a Properties<'a>,
     pub(crate) payload: &'a [u8],
@@ -56,7 +58,8 @@ impl Moved<'_> {
     /// Encodes everything but the payload.
     pub(crate) fn envelope(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        envelope::encode_with_id(&mut out, self.name, self.publisher, self.first, self.properties);
+        let past = (self.first, self.details);
+        envelope::encode_with_id(&mut out, self.name, self.publisher, past, self.properties);
         out
     }
 
@@ -173,6 +176,7 @@ impl Shard {
             let mut open = OpenBatch::new();
             open.push_with(self.meta(Form::PLAIN, seq), |_| {}, write);
             let account = state.accounts.of(&state.engine.namespace_of(*first));
+            conditions.first_seq = envelope::first_seq(&envelope);
             let copies = state.engine.place(seq, size, conditions, &route.transient);
             state.transient.keep(self.number, open, (copies.into(), &account));
         }

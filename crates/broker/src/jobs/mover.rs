@@ -243,7 +243,8 @@ impl Shard {
         let deliver_at_ms =
             stored.deliver_at_ms.map(|it| if it > self.clock.now_ms() { 0 } else { it });
         let properties = &Properties { headers: &headers, deliver_at_ms, ..stored };
-        let moved = Moved { to, name, publisher, first, is_transient, properties, payload };
+        let moved =
+            Moved { to, name, publisher, first, details: "", is_transient, properties, payload };
         let more_keys = &AmqpExtension::of(&stored).more_keys();
         Ok(send(&moved, Forwarding { more_keys, skips_full: true, ..Forwarding::default() }))
     }
@@ -290,7 +291,9 @@ impl Shard {
         let body = self.body_to_move(leaving)?;
         let mut headers = Vec::new();
         let letter = Letter::read(&body, &mut headers).ok_or(Refusal::BodyUnreadable)?;
-        let note = letter.note(leaving, death, &self.said_of(leaving));
+        let said = self.said_of(leaving);
+        let (reason, details) = courant_engine::split_details(&said);
+        let note = letter.note(leaving, death, reason);
         let (headers, to) = (note.headers(&letter), death.to.publish(letter.envelope.key));
         let mut properties = Properties { headers: &headers, ..letter.properties };
         // A dead-letter routing key replaces all keys of the message.
@@ -319,9 +322,15 @@ impl Shard {
         if letter.past().is_some_and(|(queue, ..)| queue != death.queue.as_str()) {
             first.checksum = letter.envelope.checksum();
         }
+        if note.repeats() > 1 {
+            let now_ms = self.clock.now_ms();
+            self.lock().engine.note_deaths(leaving.queue, first.id.seq, note.repeats(), now_ms);
+        }
         let first = Some(envelope::FirstId { was_dead_lettered: true, ..first });
         let (name, properties) = (name_of(to), &properties);
-        Ok(send(&Moved { to, name, publisher, first, is_transient, properties, payload }, how))
+        let moved =
+            Moved { to, name, publisher, first, details, is_transient, properties, payload };
+        Ok(send(&moved, how))
     }
 
     pub(crate) fn move_dead_letter(

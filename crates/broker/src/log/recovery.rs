@@ -9,7 +9,9 @@ use crate::error::{CodecError, OpenError};
 use crate::log::codec::{self, Scratch};
 use crate::log::rebuild::rebuild;
 use crate::log::snapshot::{self, fetch, state_lane};
-use courant_engine::{Effects, Engine, Record};
+use crate::message::envelope;
+use crate::stats::history::History;
+use courant_engine::{Effects, Engine, QueueRole, Record};
 use courant_storage::{Frame, LaneId, ReadError, Store};
 use std::ops::ControlFlow;
 
@@ -17,6 +19,8 @@ use std::ops::ControlFlow;
 const PAGES_MAX: usize = 8;
 /// The number of records between clock checks.
 const RECORDS_PER_LOOK: u64 = 1 << 14;
+/// The most bodies of moved messages and results that are read from a database, one at a time.
+const BODY_READS_MAX: u32 = 2_000;
 const PROGRESS_MS: u64 = 1_000;
 
 /// The result of replaying the WAL.
@@ -37,13 +41,25 @@ pub(crate) struct Replayed {
     pub(crate) is_mended: bool,
 }
 
-/// Rebuilds a shard's engine from its lanes. Chunk entries use at most `entries_bytes_max`.
+/// Like [`recover`], for a caller that only examines the engine.
 pub(crate) fn replay(
     store: &dyn Store,
     shard: u16,
     entries_bytes_max: u64,
 ) -> Result<(Engine, Replayed), OpenError> {
-    let (mut engine, replayed) = restore(store, shard)?;
+    recover(store, shard, entries_bytes_max, true).map(|(engine, _, replayed)| (engine, replayed))
+}
+
+/// Rebuilds a shard's engine and history from its lanes. Chunk entries use at most
+/// `entries_bytes_max`. A cluster's member does not yet know which formats the others support.
+pub(crate) fn recover(
+    store: &dyn Store,
+    shard: u16,
+    entries_bytes_max: u64,
+    is_standalone: bool,
+) -> Result<(Engine, History, Replayed), OpenError> {
+    let (mut engine, mut history, replayed) = restore(store, shard)?;
+    engine.allow_extended_snapshots(is_standalone);
     let mut replay = Replay::new(shard, entries_bytes_max, replayed);
     for page in engine.pages_for_counts() {
         engine.make_room(entries_bytes_max);
@@ -51,7 +67,7 @@ pub(crate) fn replay(
     }
     let (mut failed, mut watch) = (None, Stopwatch::start());
     store.scan(&mut |frame| {
-        if let Err(error) = replay.take(&mut engine, store, &frame) {
+        if let Err(error) = replay.take((&mut engine, &mut history), store, &frame) {
             failed = Some(error);
             return ControlFlow::Break(());
         }
@@ -67,14 +83,14 @@ pub(crate) fn replay(
     }
     engine.apply_policies();
     engine.evict(entries_bytes_max);
-    Ok((engine, replay.replayed))
+    Ok((engine, history, replay.replayed))
 }
 
 /// Restores the latest snapshot, if there is one.
-fn restore(store: &dyn Store, shard: u16) -> Result<(Engine, Replayed), OpenError> {
+fn restore(store: &dyn Store, shard: u16) -> Result<(Engine, History, Replayed), OpenError> {
     let mut replayed = Replayed { next_page: 1, ..Replayed::default() };
     let Some(root) = snapshot::read_root(store, shard)? else {
-        return Ok((Engine::default(), replayed));
+        return Ok((Engine::default(), History::default(), replayed));
     };
     replayed.has_snapshot = true;
     replayed.is_mended = root.is_damaged;
@@ -84,7 +100,11 @@ fn restore(store: &dyn Store, shard: u16) -> Result<(Engine, Replayed), OpenErro
     replayed.last_seq = origin.map_or(0, |(_, seq)| seq.0.saturating_sub(1));
     let mut engine = Engine::restore(&root.bytes)?;
     replayed.is_mended |= !read_keys(&mut engine, store, shard)?;
-    Ok((engine, replayed))
+    let stored = snapshot::read_history(store, shard, root.next_seq, replayed.last_seq);
+    let (unindexed_below, history) =
+        stored.unwrap_or_else(|| (replayed.last_seq.saturating_add(1), History::default()));
+    engine.note_unindexed_below(unindexed_below);
+    Ok((engine, history, replayed))
 }
 
 /// Reads the deduplication keys of a snapshot. Returns false if some are corrupt, in which case
@@ -119,18 +139,33 @@ pub(crate) struct Replay {
     pub(crate) replayed: Replayed,
     /// The number of records that may have freed space.
     pub(crate) freeing: u64,
+    /// A follower's time. Recovery uses that of the last publish instead.
+    pub(crate) now_ms: u64,
+    /// The number of bodies that may still be read.
+    reads_left: u32,
 }
 
 impl Replay {
     pub(crate) fn new(shard: u16, entries_bytes_max: u64, replayed: Replayed) -> Self {
         let (effects, scratch, page) = (Effects::default(), Scratch::default(), Vec::new());
-        Self { shard, entries_bytes_max, effects, scratch, page, replayed, freeing: 0 }
+        let (freeing, now_ms, reads_left) = (0, 0, BODY_READS_MAX);
+        Self {
+            shard,
+            entries_bytes_max,
+            effects,
+            scratch,
+            page,
+            replayed,
+            freeing,
+            now_ms,
+            reads_left,
+        }
     }
 
     /// Applies one frame, after loading the pages that it needs from `store`.
     pub(crate) fn take(
         &mut self,
-        engine: &mut Engine,
+        (engine, history): (&mut Engine, &mut History),
         store: &dyn Store,
         frame: &Frame<'_>,
     ) -> Result<(), OpenError> {
@@ -144,7 +179,7 @@ impl Replay {
         let kind = (frame.kind, frame.version);
         let seq = (frame.seq.0, frame.body_len);
         let mut scratch = std::mem::take(&mut self.scratch);
-        let record = match codec::decode(kind, seq, frame.head, &mut scratch) {
+        let mut record = match codec::decode(kind, seq, frame.head, &mut scratch) {
             Ok(record) => record,
             // A frame's flag indicates whether readers may skip an unknown type.
             Err(CodecError::Kind) if !frame.critical => return Ok(()),
@@ -155,14 +190,32 @@ impl Replay {
         replayed.records += 1;
         replayed.bytes += u64::from(frame.body_len) + frame.head.len() as u64;
         replayed.last_seq = replayed.last_seq.max(frame.seq.0);
-        if let Record::Published { conditions, .. } = record {
+        if let Record::Published { seq, conditions, targets, origin, .. } = &mut record {
             replayed.messages += 1;
             replayed.last_stamp_ms = replayed.last_stamp_ms.max(conditions.admitted_ms);
+            history.start(conditions.admitted_ms);
+            let is_result = |engine: &Engine| {
+                let queue = targets.iter().next().and_then(|id| engine.queue_name(id));
+                queue.is_some_and(|(_, it)| QueueRole::of_name(it.as_str()) == QueueRole::Results)
+            };
+            conditions.first_seq = match frame.body {
+                [] if origin.is_some() || is_result(engine) => {
+                    self.read_first_seq(engine, store, *seq)
+                }
+                body => envelope::first_seq(body),
+            };
+            if conditions.first_seq != 0 && !is_result(engine) {
+                let olds = origin.iter().map(|it| it.seq).chain([conditions.first_seq]);
+                olds.for_each(|old| history.note_new_seq(old, *seq, conditions.admitted_ms));
+            }
         }
         if engine.defer_policy(&record) {
             return Ok(());
         }
         self.apply(engine, store, &record)?;
+        let now_ms = self.now_ms.max(self.replayed.last_stamp_ms);
+        self.effects.departures.iter().for_each(|it| history.note_departures(it, now_ms));
+        self.effects.clear();
         self.freeing += u64::from(frees_space(&record));
         drop(engine.take_remains());
         self.scratch = scratch;
@@ -181,9 +234,19 @@ impl Replay {
             return halves.iter().try_for_each(|half| self.apply(engine, store, half));
         }
         pages.into_iter().try_for_each(|page| self.install(engine, store, page))?;
+        engine.replay_departures(record, &mut self.effects);
         engine.apply(record, &mut self.effects);
-        self.effects.clear();
         Ok(())
+    }
+
+    /// Returns the first seq of a message whose frame lacks the body, or 0.
+    fn read_first_seq(&mut self, engine: &mut Engine, store: &dyn Store, seq: u64) -> u64 {
+        self.page.clear();
+        self.reads_left = self.reads_left.saturating_sub(1);
+        if self.reads_left == 0 || fetch(store, LaneId(self.shard), seq, &mut self.page).is_err() {
+            engine.note_unindexed_below(seq.saturating_add(1));
+        }
+        envelope::first_seq(&self.page)
     }
 
     /// Loads a page, or rebuilds it if it is corrupt.

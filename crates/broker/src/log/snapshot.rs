@@ -4,7 +4,11 @@
 //! ```text
 //!   page   seq = its number in the root    body: as the engine wrote it
 //!   root   parts with consecutive seqs     body: left u32 │ stamp u64 │ up to 1 MiB of the root
+//!   history   the seq after the root       body: "courhist" │ covers u64 │ unindexed below u64
+//!                                                │ as `stats/history.rs` wrote it
 //! ```
+//!
+//! The history is optional, and earlier releases ignore it.
 //!
 //! A data directory is unusable without its root, so all parts are written twice, in different
 //! batches, with the second copy directly after the first. `left` is the number of parts that
@@ -21,6 +25,7 @@
 
 use crate::error::OpenError;
 use crate::log::codec;
+use crate::stats::history::History;
 use courant_engine::{EXTENDED_SNAPSHOT_FORMAT, Engine, Page, Snapshot};
 use courant_storage::{FrameMeta, LaneId, OpenBatch, ReadError, Seq, Store};
 use std::collections::VecDeque;
@@ -35,6 +40,8 @@ const COPIES: usize = 2;
 const TWICE: u32 = 1 << 31;
 /// The most consecutive corrupt parts that are skipped while the number of parts is unknown.
 const SEARCH_MAX: u64 = 64;
+
+const HISTORY_MAGIC: &[u8; 8] = b"courhist";
 
 /// The lane of a shard's pages and roots.
 pub(crate) fn state_lane(shard: u16) -> LaneId {
@@ -54,6 +61,8 @@ pub(crate) struct Writing {
     /// The seq of the last record of the data lane that it covers.
     pub(crate) covers: u64,
     snapshot: Snapshot,
+    /// The body of the history's frame.
+    history: Vec<u8>,
     /// The pages that have not been appended.
     pages: VecDeque<Page>,
     /// The number of all pages, and the seq of the first one or 0.
@@ -74,12 +83,15 @@ impl Writing {
     pub(crate) fn new(
         (shard, term, stamp_ms): (u16, u64, u64),
         (mut snapshot, covers): (Snapshot, u64),
+        (unindexed_below, events): (u64, &[u8]),
         next_seq: &mut u64,
         in_flight_bytes_max: usize,
     ) -> Self {
         let root_seq = *next_seq;
         let pages_bytes: usize = snapshot.pages.iter().map(Page::size).sum();
-        let left_bytes = pages_bytes + COPIES * snapshot.root.len();
+        let numbers = [covers, unindexed_below].map(u64::to_le_bytes);
+        let history = [HISTORY_MAGIC, numbers.as_flattened(), events].concat();
+        let left_bytes = pages_bytes + COPIES * snapshot.root.len() + history.len();
         let pages = VecDeque::from(std::mem::take(&mut snapshot.pages));
         let all_pages = (pages.len(), pages.front().map_or(0, |page| page.number));
         let writing = Self {
@@ -88,6 +100,7 @@ impl Writing {
             stamp_ms,
             covers,
             snapshot,
+            history,
             pages,
             all_pages,
             done: 0,
@@ -95,7 +108,7 @@ impl Writing {
             piece_bytes: (in_flight_bytes_max / 2).clamp(1, PIECE_BYTES),
             root_seq,
         };
-        *next_seq += (COPIES * writing.parts()) as u64;
+        *next_seq += (COPIES * writing.parts()) as u64 + 1;
         writing
     }
 
@@ -169,6 +182,12 @@ impl Writing {
             },
         );
         self.done += 1;
+        if self.is_done() {
+            let seq = self.root_seq + self.done as u64;
+            let meta = meta(self.shard, codec::SNAPSHOT_HISTORY, seq, self.term);
+            open.push(FrameMeta { critical: false, ..meta }, &[], &[&self.history]);
+            self.left_bytes -= self.history.len();
+        }
     }
 }
 
@@ -237,6 +256,21 @@ pub(crate) fn read_root(store: &dyn Store, shard: u16) -> Result<Option<Root>, O
         }
     }
     Ok(Some(root))
+}
+
+/// Reads the frame after a root that covers the records up to `covers`. Returns the seq below which
+/// messages may lack their first seq, and the history.
+pub(crate) fn read_history(
+    store: &dyn Store,
+    shard: u16,
+    seq: u64,
+    covers: u64,
+) -> Option<(u64, History)> {
+    let mut body = Vec::new();
+    fetch(store, state_lane(shard), seq, &mut body).ok()?;
+    let rest = body.strip_prefix(HISTORY_MAGIC)?.strip_prefix(&covers.to_le_bytes())?;
+    let (unindexed_below, events) = rest.split_first_chunk()?;
+    Some((u64::from_le_bytes(*unindexed_below), History::decode(events).unwrap_or_default()))
 }
 
 /// Returns the number of parts per copy, according to the first readable part.

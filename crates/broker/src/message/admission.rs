@@ -18,7 +18,8 @@ pub(crate) fn conditions_of(
     let key = key.map_or(0, Conditions::key_of);
     // Messages with an ordering key have no priority.
     let priority = properties.priority.filter(|_| key == 0).unwrap_or(0);
-    Ok(Conditions { admitted_ms: now_ms, deadline_ms, not_before_ms, key, priority, head_bytes: 0 })
+    let plain = Conditions { admitted_ms: now_ms, ..Conditions::default() };
+    Ok(Conditions { deadline_ms, not_before_ms, key, priority, ..plain })
 }
 
 pub(crate) fn size_of_message(envelope: usize, payload: usize) -> Result<u32, Refusal> {

@@ -209,6 +209,11 @@ impl Note {
         }
     }
 
+    /// Returns how often consumers have caused this death in this queue.
+    pub(crate) fn repeats(&self) -> u64 {
+        self.hops.first().filter(|hop| hop.is_caused_by_consumer()).map_or(0, |hop| hop.count)
+    }
+
     /// Returns the queues that the dead letter must not enter, to prevent a cycle. These are the
     /// queues that it has passed through since a consumer last handled it.
     pub(crate) fn barred(&self) -> Vec<&str> {

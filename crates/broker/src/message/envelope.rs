@@ -17,7 +17,8 @@
 //! the full key.
 //!
 //! A moved message, or a copy on a further shard, has its [`FirstId`] next. [`Properties`] has no
-//! field for it, so a publisher cannot set it.
+//! field for it, so a publisher cannot set it. The same holds for the details of the failure that
+//! has made a dead letter, which follow it.
 
 use courant_engine::{Header, MessageId, Properties, Value};
 use courant_storage::crc32c_seeded;
@@ -57,6 +58,7 @@ mod tag {
     pub(super) const PUBLISHER: u8 = 16;
     pub(super) const LONG_KEY: u8 = 17;
     pub(super) const FIRST_ID: u8 = 18;
+    pub(super) const DETAILS: u8 = 19;
 }
 
 /// The identity of a message as it was published, which dead-lettering, moves and redrives keep.
@@ -126,15 +128,15 @@ pub(crate) fn encode(
     publisher: &[u8],
     properties: &Properties<'_>,
 ) {
-    encode_with_id(out, name, publisher, None, properties);
+    encode_with_id(out, name, publisher, (None, ""), properties);
 }
 
-/// Like [`encode`], for a message that may already have an ID.
+/// Like [`encode`], for a message that may already have an ID and the details of a failure.
 pub(crate) fn encode_with_id(
     out: &mut Vec<u8>,
     name: (&[u8], &[u8]),
     publisher: &[u8],
-    first: Option<FirstId>,
+    (first, details): (Option<FirstId>, &str),
     properties: &Properties<'_>,
 ) {
     let write = |out: &mut Vec<u8>| {
@@ -142,6 +144,9 @@ pub(crate) fn encode_with_id(
             let (shard, seq) = (&id.shard.to_le_bytes(), &id.seq.to_le_bytes());
             let checksum = &checksum.to_le_bytes();
             put(out, tag::FIRST_ID, &[shard, seq, checksum, &[was_dead_lettered.into()]]);
+            if !details.is_empty() {
+                put(out, tag::DETAILS, &[details.as_bytes()]);
+            }
         }
         encode_properties(out, properties);
     };
@@ -156,6 +161,32 @@ pub(crate) fn stored_first_id(properties: &[u8]) -> Option<FirstId> {
     let id = MessageId { shard: u16::from_le_bytes(*shard), seq: u64::from_le_bytes(*seq) };
     let (checksum, rest) = rest.split_first_chunk()?;
     Some(FirstId { id, checksum: u32::from_le_bytes(*checksum), was_dead_lettered: rest != [0] })
+}
+
+/// Returns the details of a dead letter's last failure, which can be empty.
+pub(crate) fn stored_details(properties: &[u8]) -> &str {
+    let second = property(properties).and_then(|(.., rest)| property(rest));
+    let details = second.filter(|(tag, ..)| *tag == tag::DETAILS);
+    details.and_then(|(_, value, _)| std::str::from_utf8(value).ok()).unwrap_or_default()
+}
+
+/// Returns the seq of the message that a body descends from, or 0. A moved message or a copy has
+/// its first seq, and a result has that of its job.
+#[inline]
+pub(crate) fn first_seq(body: &[u8]) -> u64 {
+    match decode(body) {
+        Some(Envelope { key, properties: it @ [_, ..], .. }) => first_seq_in(key, it).unwrap_or(0),
+        _ => 0,
+    }
+}
+
+fn first_seq_in(key: &[u8], properties: &[u8]) -> Option<u64> {
+    let job = || {
+        let said = split_properties(properties, &mut Vec::new());
+        Some(courant_wire::Handle::parse(said.correlation_id?).ok()?.id.seq)
+    };
+    let job = key.ends_with(courant_wire::admin::RESULTS_SUFFIX.as_bytes()).then(job).flatten();
+    job.or_else(|| Some(stored_first_id(properties)?.id.seq))
 }
 
 impl Envelope<'_> {

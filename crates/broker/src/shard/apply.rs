@@ -5,6 +5,7 @@ use crate::delivery::fan_out::touch;
 use crate::error::CodecError;
 use crate::log::codec;
 use crate::log::recovery::frees_space;
+use crate::message::envelope;
 use crate::shard::state::State;
 use crate::shard::{Shard, Touched};
 use crate::stats::Stats;
@@ -72,8 +73,11 @@ impl Shard {
         let (kind, seq) = ((frame.kind, frame.version), (frame.seq.0, frame.body_len));
         // Match by reference. A copy would load wider pieces than were just stored, which stalls
         // the CPU until those stores have reached the cache.
-        match &codec::decode(kind, seq, frame.head, &mut state.scratch) {
+        match &mut codec::decode(kind, seq, frame.head, &mut state.scratch) {
             Ok(record) => {
+                if let Record::Published { conditions, .. } = record {
+                    conditions.first_seq = envelope::first_seq(frame.body);
+                }
                 state.engine.apply(record, &mut state.effects);
                 self.follow(&mut state.changed_schedules, record, touched);
                 state.freeing += u64::from(frees_space(record));

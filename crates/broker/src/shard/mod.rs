@@ -54,6 +54,7 @@ use crate::shard::state::State;
 use crate::stats::Stats;
 use crate::stats::alarm::Alarms;
 use crate::stats::components::Components;
+use crate::stats::history::History;
 use crate::stats::losses::Losses;
 use courant_engine::limits::SEQ_BLOCK;
 use courant_engine::{Engine, Record, Refusal, SessionId};
@@ -156,7 +157,7 @@ impl Shard {
     /// `applied_seq` is the last record that the engine knows.
     pub(crate) fn new(
         number: u16,
-        engine: Engine,
+        (engine, mut history): (Engine, History),
         applied_seq: u64,
         store: Arc<dyn Store>,
         clock: Clock,
@@ -164,8 +165,9 @@ impl Shard {
         let term = engine.term();
         let routes = Counters::default();
         routes.follow(engine.generations());
-        let mut state = State::new(engine, applied_seq);
-        (state.history.started_ms, state.history.start_seq) = (clock.now_ms(), applied_seq);
+        history.start(clock.now_ms());
+        history.start_seq = applied_seq;
+        let state = State::new(engine, history, applied_seq);
         let stats = Arc::default();
         // In a cluster, anything short of a commit is lost when the leader changes.
         let confirm_floor = store.local().map_or(ConfirmLevel::Memory, |_| ConfirmLevel::Committed);

@@ -88,8 +88,8 @@ pub(crate) struct State {
 }
 
 impl State {
-    pub(crate) fn new(engine: Engine, applied_seq: u64) -> Self {
-        Self { engine, applied_seq, ..Self::default() }
+    pub(crate) fn new(engine: Engine, history: History, applied_seq: u64) -> Self {
+        Self { engine, history, applied_seq, ..Self::default() }
     }
 
     /// Registers the outbox of a session.
@@ -226,7 +226,7 @@ impl State {
         self.finish_effects(shard);
     }
 
-    /// Tells clients which of their subscriptions the engine has ended.
+    /// Tells clients which of their subscriptions and jobs the engine has ended.
     #[inline]
     fn move_cancellations(&mut self, touched: &mut Touched) {
         for cancelled in &self.effects.cancelled {
@@ -234,6 +234,12 @@ impl State {
                 receiver.ready.notify_one();
             } else if let Some(Some(outbox)) = self.outboxes.get(cancelled.session.index as usize) {
                 outbox.cancel(self.tag_of(cancelled.subscription), cancelled.cause);
+                touch(touched, outbox);
+            }
+        }
+        for job in &self.effects.canceled_jobs {
+            if let Some(Some(outbox)) = self.outboxes.get(job.session.index as usize) {
+                outbox.cancel_job(self.tag_of(job.subscription), job.seq);
                 touch(touched, outbox);
             }
         }

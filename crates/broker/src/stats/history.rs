@@ -1,12 +1,15 @@
-//! The recent events of a shard's messages, in bounded memory. A restart forgets them.
+//! The recent events of a shard's messages, in bounded memory. Snapshots store them, except
+//! for failures, and a replay adds those of the later records.
 //!
 //! Failures and new IDs are kept apart from departures, so that a high rate of acks does not
 //! displace them. `docs/decisions/following-messages.md` has the design.
 
 use courant_engine::effect::{Departures, FailedDelivery};
 use courant_engine::{Cause, QueueId, delivery::Outcome};
-use courant_wire::admin::MessageEvent;
+use courant_wire::admin::{Failure, MessageEvent};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 /// The most bytes of a consumer's name that are kept.
 const CONSUMER_BYTES_MAX: usize = 80;
@@ -17,7 +20,7 @@ const GENERATIONS: usize = 8;
 type Key<K> = (u64, Option<K>);
 
 /// A map that keeps at least its last `MIN` entries, and forgets a generation at a time.
-#[derive(smart_default::SmartDefault)]
+#[derive(Clone, smart_default::SmartDefault)]
 struct Recent<K, V, const MIN: usize> {
     /// The full generations, oldest first. A sorted list takes half the memory of a tree.
     full: VecDeque<Generation<K, V>>,
@@ -26,8 +29,9 @@ struct Recent<K, V, const MIN: usize> {
     since_ms: u64,
 }
 
+#[derive(Clone)]
 struct Generation<K, V> {
-    sorted: Box<[(Key<K>, V)]>,
+    sorted: Arc<[(Key<K>, V)]>,
     ended_ms: u64,
 }
 
@@ -59,26 +63,122 @@ impl<K: Ord, V: Default, const MIN: usize> Recent<K, V, MIN> {
     }
 }
 
+/// The stored form of a [`Recent`]: `since_ms`, and the end and the rows of each generation.
+#[derive(Serialize, Deserialize)]
+struct Stored<R>(u64, Vec<(u64, Vec<R>)>);
+
+impl<K: Ord, V: Default, const MIN: usize> Recent<K, V, MIN> {
+    fn store<R>(&self, mut row: impl FnMut(u64, &K, &V) -> Option<R>) -> Stored<R> {
+        let mut row = |(number, key): &Key<K>, value: &V| row(*number, key.as_ref()?, value);
+        let mut all = Vec::new();
+        for Generation { sorted, ended_ms } in &self.full {
+            all.push((*ended_ms, sorted.iter().filter_map(|(key, it)| row(key, it)).collect()));
+        }
+        all.push((0, self.newest.iter().filter_map(|(key, it)| row(key, it)).collect()));
+        Stored(self.since_ms, all)
+    }
+
+    fn load<R>(Stored(since_ms, all): Stored<R>, mut entry: impl FnMut(R) -> (u64, K, V)) -> Self {
+        let mut recent = Self { since_ms, ..Self::default() };
+        for (ended_ms, rows) in all {
+            let entries = rows.into_iter().map(&mut entry);
+            recent.newest = entries.map(|(number, key, it)| ((number, Some(key)), it)).collect();
+            if ended_ms > 0 {
+                recent.end_generation(ended_ms);
+            }
+        }
+        recent
+    }
+}
+
+/// Converts between numbers and their differences from the previous one, which take fewer bytes.
+#[derive(Default)]
+struct Deltas(u64);
+
+impl Deltas {
+    fn to(&mut self, number: u64) -> i64 {
+        number.wrapping_sub(std::mem::replace(&mut self.0, number)).cast_signed()
+    }
+
+    fn after(&mut self, delta: i64) -> u64 {
+        self.0 = self.0.wrapping_add_signed(delta);
+        self.0
+    }
+}
+
+/// `started_ms`, the departures (block, time, queue, cause, `is_moved`, members) and the new seqs
+/// (block, distance, members).
+type StoredHistory = (u64, Stored<(i64, i64, u32, u8, bool, u64)>, Stored<(i64, i64, u64)>);
+
+fn period(cause: Cause, time_ms: u64) -> u64 {
+    if cause == Cause::Acked { time_ms - time_ms % 1000 } else { time_ms }
+}
+
 #[derive(Default)]
 pub(crate) struct History {
     /// Maps a block, a period, a queue, a cause and `is_moved` to the members and the latest time.
     departures: Recent<(u64, QueueId, Cause, bool), (u64, u64), 60_000>,
     /// The failures of each message, by their running number.
     failures: Recent<(u64, QueueId), MessageEvent, 8_000>,
+    /// The details of those that have any, which are much larger.
+    details: Recent<(u64, QueueId), Failure, 500>,
     failure_count: u64,
     /// Maps a block of first sequence numbers, and the distance to later ones, to the members.
     new_seqs: Recent<u64, u64, 30_000>,
     /// When each user has last searched for the result of a pending job without finding one.
     searches: Recent<String, u64, 8_000>,
-    pub(crate) started_ms: u64,
+    started_ms: u64,
     /// The last sequence number before the start.
     pub(crate) start_seq: u64,
 }
 
 impl History {
+    /// Notes the time from which on it is complete, unless it has begun earlier.
+    pub(crate) fn start(&mut self, now_ms: u64) {
+        if self.started_ms == 0 {
+            self.started_ms = now_ms;
+        }
+    }
+
+    /// Returns a cheap copy of the part that [`Self::encode`] stores.
+    pub(crate) fn lasting_part(&self) -> Self {
+        let (departures, new_seqs) = (self.departures.clone(), self.new_seqs.clone());
+        Self { departures, new_seqs, started_ms: self.started_ms, ..Self::default() }
+    }
+
+    /// Omits transient queues, whose IDs the next run assigns again.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let (mut blocks, mut times) = (Deltas::default(), Deltas::default());
+        let departures = self.departures.store(|block, &(_, queue, cause, is_moved), it| {
+            let row = || (blocks.to(block), times.to(it.1), queue.0, cause as u8, is_moved, it.0);
+            queue.is_durable().then(row)
+        });
+        let new_seqs = self.new_seqs.store(|block, distance, members| {
+            Some((blocks.to(block), distance.cast_signed(), *members))
+        });
+        let stored: StoredHistory = (self.started_ms, departures, new_seqs);
+        rmp_serde::to_vec(&stored).unwrap_or_default()
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (started_ms, departures, new_seqs): StoredHistory =
+            rmp_serde::from_slice(bytes).ok()?;
+        let (mut blocks, mut times) = (Deltas::default(), Deltas::default());
+        let departures =
+            Recent::load(departures, |(block, time, queue, cause, is_moved, members)| {
+                let (cause, time_ms) =
+                    (Cause::from_number(cause).unwrap_or(Cause::Purged), times.after(time));
+                let key = (period(cause, time_ms), QueueId(queue), cause, is_moved);
+                (blocks.after(block), key, (members, time_ms))
+            });
+        let new_seqs = Recent::load(new_seqs, |(block, distance, members)| {
+            (blocks.after(block), distance.cast_unsigned(), members)
+        });
+        Some(Self { departures, new_seqs, started_ms, ..Self::default() })
+    }
+
     pub(crate) fn note_departures(&mut self, it: &Departures, now_ms: u64) {
-        let period = if it.cause == Cause::Acked { now_ms - now_ms % 1000 } else { now_ms };
-        let key = (period, it.queue, it.cause, it.is_moved);
+        let key = (period(it.cause, now_ms), it.queue, it.cause, it.is_moved);
         let (members, time_ms) = self.departures.entry(it.block, key, now_ms);
         (*members, *time_ms) = (*members | it.members, now_ms);
     }
@@ -87,6 +187,10 @@ impl History {
         self.failure_count += 1;
         let cause = if let Outcome::Ready(why) = it.outcome { why.as_str() } else { "rejected" };
         let consumer = consumer[..consumer.floor_char_boundary(CONSUMER_BYTES_MAX)].to_owned();
+        if let Some(mut failure) = Failure::parse(&it.details) {
+            (failure.time, failure.reason) = (Some(now_ms), it.reason.clone());
+            *self.details.entry(it.seq, (self.failure_count, it.queue), now_ms) = failure;
+        }
         *self.failures.entry(it.seq, (self.failure_count, it.queue), now_ms) =
             MessageEvent { consumer, reason: it.reason, ..event(now_ms, "failed", cause) };
     }
@@ -112,7 +216,11 @@ impl History {
     /// Returns the events of one sequence number. They lack the names of their queues.
     pub(crate) fn events(&self, seq: u64) -> impl Iterator<Item = (QueueId, MessageEvent)> {
         let own = self.departures.of(seq / 64).filter(move |(_, it)| it.0 >> (seq % 64) & 1 == 1);
-        let departures = own.map(|(&(_, queue, cause, is_moved), &(_, time_ms))| {
+        // A replay repeats a departure that happened before the snapshot, but was logged after it.
+        let latest: BTreeMap<_, _> = own
+            .map(|(&(_, queue, cause, is_moved), it)| ((queue, cause, is_moved), it.1))
+            .collect();
+        let departures = latest.into_iter().map(|((queue, cause, is_moved), time_ms)| {
             let (name, cause) = match (cause, is_moved) {
                 (Cause::Acked, _) => ("acked", ""),
                 (Cause::Purged, _) => ("canceled", ""),
@@ -124,6 +232,11 @@ impl History {
             (queue, event(time_ms, name, cause))
         });
         self.failures.of(seq).map(|((_, queue), it)| (*queue, it.clone())).chain(departures)
+    }
+
+    /// Returns the details of the failures of one sequence number.
+    pub(crate) fn details(&self, seq: u64) -> impl Iterator<Item = (QueueId, &Failure)> {
+        self.details.of(seq).map(|((_, queue), it)| (*queue, it))
     }
 
     /// Returns the time back to which the end of every message is known.
@@ -166,7 +279,9 @@ mod tests {
             let it = Departures { block, members: 0b10, queue, cause, is_moved: false };
             history.note_departures(&it, block);
         }
-        assert_eq!(history.since_ms(), 60_000);
+        history.note_new_seq(900, 7, 1);
+        let history = History::decode(&history.lasting_part().encode()).unwrap();
+        assert_eq!((history.since_ms(), history.new_seqs(900).collect()), (60_000, vec![7]));
         let count = |seq| history.events(seq).count();
         assert_eq!([59_999 * 64 + 1, 60_000 * 64, 60_000 * 64 + 1].map(count), [0, 0, 1]);
     }

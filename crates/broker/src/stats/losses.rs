@@ -87,13 +87,15 @@ struct Line {
     next_ms: u64,
 }
 
-/// The messages of clients that were dropped for one reason, without a long pause.
+/// The messages of clients that were dropped or denied for one reason, without a long pause.
 #[derive(Debug, Clone)]
 pub(crate) struct RecentDrops {
     pub(crate) reason: &'static str,
     pub(crate) namespace: String,
     pub(crate) object: String,
     pub(crate) count: u64,
+    /// Set for denied requests, whose `reason` is the missing permission.
+    pub(crate) denied_user: Option<String>,
     pub(crate) is_from_schedule: bool,
     pub(crate) last_ms: u64,
 }
@@ -111,8 +113,10 @@ struct Table {
 impl Table {
     /// Keeps the drops of a line for `explain`. A queue's own drops are part of its diagnosis.
     fn remember(&mut self, Line { loss, party, object, count, .. }: &Line, last_ms: u64) {
-        let Loss::Dropped { reason } = *loss else { return };
-        if party.protocol.is_empty() || ORDINARY.contains(&reason) && reason != "unroutable" {
+        let (Loss::Dropped { reason } | Loss::Denied { permission: reason, .. }) = *loss;
+        let is_ordinary =
+            ORDINARY.contains(&reason) && !["unroutable", "duplicate"].contains(&reason);
+        if party.protocol.is_empty() || is_ordinary {
             return;
         }
         let is_same = |it: &mut RecentDrops| {
@@ -123,7 +127,16 @@ impl Table {
         let (namespace, object) = (party.namespace.clone(), object.clone());
         let is_from_schedule = party.protocol == "schedule";
         self.recent.truncate(LINES_MAX - 1);
-        let drops = RecentDrops { reason, namespace, object, count, is_from_schedule, last_ms };
+        let denied_user = matches!(loss, Loss::Denied { .. }).then(|| party.user.clone());
+        let drops = RecentDrops {
+            reason,
+            namespace,
+            object,
+            count,
+            denied_user,
+            is_from_schedule,
+            last_ms,
+        };
         self.recent.insert(0, drops);
     }
 }

@@ -14,7 +14,7 @@ static CLOCK: AtomicU64 = AtomicU64::new(1000);
 struct Scene {
     broker: Broker,
     admin: Client,
-    /// Only the first one receives messages.
+    /// The steps use the first one, unless they name the second.
     consumers: Vec<Client>,
     received: VecDeque<Got>,
 }
@@ -101,6 +101,11 @@ impl Scene {
             "put-keyed" => self.put_keyed().await,
             "take" => drop(self.take().await),
             "ack" => drop(self.settle(Verdict::Ack).await),
+            "ack-second" => {
+                let events = self.consumers[1].line.wait(1).await;
+                let [Event::Got(got)] = &events[..] else { panic!("{events:?}") };
+                assert_eq!(self.consumers[1].settle(got.handle, Verdict::Ack), Ok(1));
+            }
             "nack" => drop(self.settle(Verdict::Nack).await),
             "reject" => drop(self.settle(Verdict::Reject).await),
             "snooze" => drop(self.settle(Verdict::Snooze(0)).await),

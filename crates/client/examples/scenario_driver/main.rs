@@ -8,9 +8,10 @@ mod work;
 
 use std::time::Duration;
 
+use courant_client::admin::KEY_PREFIX;
 use courant_client::{
-    BufferOptions, BufferedPublisher, Client, Destination, EnqueueError, Handle, Mode, NewMessage,
-    Options, QueueSettings, Subscribe, Tls, Transaction, WhenFull,
+    BufferOptions, BufferedPublisher, Client, Destination, EnqueueError, Handle, JobRef, Mode,
+    NewMessage, Options, QueueSettings, Subscribe, Tls, Transaction, WhenFull,
 };
 use serde_json::{Value, json};
 
@@ -83,13 +84,13 @@ impl Driver {
 
 async fn administer(client: &Client, op: &str, command: &Value) -> Result<Value, Failure> {
     let to = || destination(&command["to"]);
-    let handle = Handle::parse(command["id"].as_str().unwrap_or_default().as_bytes());
-    let id = handle.map(|it| it.id).map_err(Failure::config);
+    let id = job_ref(command["id"].as_str().unwrap_or_default());
     match op {
         "status" => {
             let status = client.job_status(id?).await?;
             let events: Vec<_> = status.events.into_iter().map(|it| it.event).collect();
-            return Ok(json!({ "state": status.state, "events": events }));
+            let failure = status.failures.last();
+            return Ok(json!({ "state": status.state, "events": events, "failure": failure }));
         }
         "cancel" => return Ok(json!({ "canceled": client.cancel(id?).await? })),
         "job_result" => {
@@ -229,6 +230,13 @@ fn set<B, T>(builder: B, value: Option<T>, method: impl FnOnce(B, T) -> B) -> B 
 fn destination(text: &Value) -> Result<Destination, Failure> {
     let text = text.as_str().unwrap_or_default();
     text.replace('%', "%25").replace(' ', "%20").parse().map_err(Failure::config)
+}
+
+fn job_ref(text: &str) -> Result<JobRef, Failure> {
+    match text.strip_prefix(KEY_PREFIX) {
+        Some(key) => Ok(JobRef::Key(key.to_owned())),
+        None => Handle::parse(text.as_bytes()).map(|it| JobRef::Id(it.id)).map_err(Failure::config),
+    }
 }
 
 fn count<T: TryFrom<u64>>(value: &Value) -> Option<T> {

@@ -44,6 +44,8 @@ pub(crate) struct Link {
     pub(crate) supports_output: bool,
     /// The broker supports the worker flag of SUBSCRIBE.
     pub(crate) knows_workers: bool,
+    /// The broker supports the details of a failure after its reason.
+    pub(crate) supports_details: bool,
 }
 
 impl Link {
@@ -97,6 +99,7 @@ impl Link {
             can_keep: false,
             supports_output: false,
             knows_workers: false,
+            supports_details: false,
         };
         request::connect(&mut link.out, CONNECT_REQ, &options.json(is_legacy).await?);
         loop {
@@ -123,6 +126,7 @@ impl Link {
                     link.can_keep = has_feature(fields.raw(), "keep");
                     link.supports_output = has_feature(fields.raw(), "output");
                     link.knows_workers = has_feature(fields.raw(), "worker");
+                    link.supports_details = has_feature(fields.raw(), "details");
                     consumed
                 }
                 DecodedReply::Reply { reply: Reply::Refused(refused), .. } => {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use courant_wire::Limits;
+use courant_wire::binary::reply::decode_canceled;
 use courant_wire::binary::{Closes, DecodedReply, Refused, Reply, decode_reply, request};
 use courant_wire::text::Confirm as Level;
 
@@ -54,6 +55,10 @@ impl Task {
                 self.delivered(&frames, std::mem::take(&mut open), &mut link.out)?;
                 if messages > 0 {
                     open = Open { sub, start: at, end, messages };
+                } else if let Some((sub, id)) = frames.get(at..end).and_then(decode_canceled) {
+                    if let Some(inbox) = self.subscriptions.inbox(sub) {
+                        inbox.add_canceled(id);
+                    }
                 } else {
                     self.take_reply(&frames, reply, &mut link.out)?;
                 }

@@ -46,6 +46,7 @@ pub(crate) type Responder<T> = oneshot::Sender<Result<T, RequestError>>;
 #[derive(Debug)]
 pub(crate) enum Command {
     Settle { verdict: Verdict, reason: String, handles: Vec<Handle>, answer: Responder<Settled> },
+    Release { handle: Handle },
     Subscribe { sub: u32, inbox: Arc<Inbox>, answer: Responder<()> },
     Unsubscribe { sub: u32, answer: Option<Responder<()>> },
     Claim { queue: Destination, count: u16, answer: Responder<Vec<Delivered>> },
@@ -345,6 +346,7 @@ impl Task {
                 }
                 open.end(&mut link.out);
             }
+            Command::Release { handle } => self.release(handle, &mut link.out),
             Command::Subscribe { sub, inbox, answer } => {
                 self.subscriptions.add(sub, inbox, answer);
                 let req = self.requests.add(Pending::Subscribe(sub));
@@ -382,6 +384,16 @@ impl Task {
                 self.end = End::Draining(Some(answer));
             }
         }
+    }
+
+    /// Snoozes a delivery for 0 ms. The request number keeps the expected error from being logged.
+    fn release(&mut self, handle: Handle, out: &mut Vec<u8>) {
+        let (answer, _) = oneshot::channel();
+        let req = self.requests.add(Pending::Settle { answer, so_far: Settled::default() });
+        let verdict = Verdict::Snooze { milliseconds: 0 };
+        let frame = request::begin_settle(out, req, verdict, false, false);
+        request::handle(out, handle);
+        frame.end(out);
     }
 
     /// Ends a subscription and requeues its unread messages.

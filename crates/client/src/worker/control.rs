@@ -4,7 +4,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use courant_wire::MessageId;
-use courant_wire::admin::{Answer, MessageStatus, RESULT_BYTES_MAX, RESULTS_SUFFIX, Request};
+use courant_wire::admin::{
+    Answer, KEY_PREFIX, MessageStatus, RESULT_BYTES_MAX, RESULTS_SUFFIX, Request,
+};
 use courant_wire::binary::{Property, Retry};
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
@@ -32,16 +34,44 @@ pub enum ResultError {
     Codec(#[from] CodecError),
 }
 
+/// Identifies a job. A [`MessageId`] converts into it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JobRef {
+    /// The job that was confirmed with this ID.
+    Id(MessageId),
+    /// The newest job that was published with this [`NewMessage::dedup_key`]. If several queues
+    /// have the key, the request fails with the error `ambiguous`.
+    Key(String),
+}
+
+impl From<MessageId> for JobRef {
+    fn from(id: MessageId) -> Self {
+        Self::Id(id)
+    }
+}
+
+impl JobRef {
+    /// Returns the `id` of a request.
+    fn encode(job: impl Into<Self>) -> String {
+        let job: Self = job.into();
+        match job {
+            Self::Id(id) => id.to_string(),
+            Self::Key(key) => format!("{KEY_PREFIX}{key}"),
+        }
+    }
+}
+
 impl Client {
-    /// Returns the state and the recent events of the message that was confirmed with this ID.
-    pub async fn job_status(&self, id: MessageId) -> Result<MessageStatus, RequestError> {
-        status(self, id, None, false).await
+    /// Returns the state of a job, its recent events and the details of its failed attempts.
+    pub async fn job_status(&self, job: impl Into<JobRef>) -> Result<MessageStatus, RequestError> {
+        status(self, JobRef::encode(job), None, false).await
     }
 
-    /// Deletes a job, and returns false if it was in no queue. A worker that is running the job
-    /// cancels its handler within 5 seconds.
-    pub async fn cancel(&self, id: MessageId) -> Result<bool, RequestError> {
-        let answer = self.admin(Request::Cancel { id: id.to_string(), queue: None }).await?;
+    /// Deletes a job, and returns false if it was in no queue. This frees its deduplication key.
+    /// A worker that is running the job cancels its handler.
+    pub async fn cancel(&self, job: impl Into<JobRef>) -> Result<bool, RequestError> {
+        let answer = self.admin(Request::Cancel { id: JobRef::encode(job), queue: None }).await?;
         Ok(matches!(answer, Answer::Count { messages: 1.. }))
     }
 
@@ -49,16 +79,23 @@ impl Client {
     /// [`Message::data`](crate::Message::data). The wait survives a lost connection.
     pub async fn result<T: DeserializeOwned>(
         &self,
-        id: MessageId,
+        job: impl Into<JobRef>,
         timeout: Duration,
     ) -> Result<T, ResultError> {
-        let mut has_met_alarm = false;
+        let (mut id, mut has_met_alarm) = (JobRef::encode(job), false);
         let poll = async {
             let mut pause = Duration::from_millis(20);
             loop {
                 let turn = self.result_polls().acquire().await;
-                match status(self, id, None, true).await {
+                let polled = status(self, id.clone(), None, true).await;
+                match polled {
                     Ok(it) if it.is_pending() && it.result.is_none() => {
+                        // After its deduplication window, a key costs the broker a scan.
+                        if id.starts_with(KEY_PREFIX)
+                            && let Some(copy) = it.copies.first()
+                        {
+                            id.clone_from(&copy.first_id);
+                        }
                         if it.alarm {
                             has_met_alarm = true;
                             Outputs::note_alarm_wait();
@@ -116,7 +153,7 @@ impl Job {
     async fn commit(&self, result: NewMessage) -> Result<bool, JobError> {
         let client = &self.origin.client;
         let (id, queue) = self.id().zip(self.queue()).ok_or("a result requires a named queue")?;
-        let copies = status(client, id, Some(queue), false).await?.copies;
+        let copies = status(client, id.to_string(), Some(queue), false).await?.copies;
         let copy = copies.into_iter().find(|it| it.listed.state != "retained");
         let Some(first_id) = copy.map(|it| it.first_id) else { return Ok(false) };
         if self.current_epoch() != client.epoch() {
@@ -149,11 +186,11 @@ impl Job {
 
 async fn status(
     client: &Client,
-    id: MessageId,
+    id: String,
     queue: Option<&str>,
     result: bool,
 ) -> Result<MessageStatus, RequestError> {
-    let (id, queue) = (id.to_string(), queue.map(str::to_owned));
+    let queue = queue.map(str::to_owned);
     match client.admin(Request::MessageStatus { id, queue, result }).await? {
         Answer::MessageStatus(status) => Ok(*status),
         _ => Err(RequestError::UnexpectedAnswer),

@@ -11,6 +11,8 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use super::outputs::is_trouble;
+use super::reason::Reason;
+use crate::limits::milliseconds;
 use crate::message::Message;
 use crate::payload::CodecError;
 
@@ -37,8 +39,8 @@ impl Job {
         Self(Arc::new(State { message, is_cancelled, is_complete, may_have_result }))
     }
 
-    /// Returns true if the worker has canceled the handler, after losing the lease, after a timeout
-    /// or during shutdown.
+    /// Returns true if the worker has canceled the handler, because the job was canceled, the lease
+    /// was lost, the handler timed out or the worker is shutting down.
     ///
     /// The worker cancels a handler by dropping its future. That does not stop work on another
     /// thread, such as `spawn_blocking`, which should check this method.
@@ -103,12 +105,25 @@ pub struct JobError(pub(super) Failure);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
-    Retry(String),
+    Retry(Reason),
     /// A temporary error of the broker, which costs no attempt.
     Trouble(String),
-    Reject(String),
-    Undecodable(String),
+    Reject(Reason),
+    Undecodable(Reason),
     Snooze(Duration),
+}
+
+impl JobError {
+    /// Returns the failure of a handler that has run for this long.
+    pub(super) fn after(self, duration: Duration) -> Failure {
+        let Self(mut failure) = self;
+        if let Failure::Retry(reason) | Failure::Reject(reason) | Failure::Undecodable(reason) =
+            &mut failure
+        {
+            reason.duration_ms = milliseconds(duration);
+        }
+        failure
+    }
 }
 
 impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for JobError {
@@ -122,24 +137,24 @@ impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for JobError {
             }
             causes.push(cause.to_string());
             if cause.is::<Reject>() {
-                return Self(Failure::Reject(causes.join(": ")));
+                return Self(Failure::Reject(Reason::of_chain(&causes)));
             }
             if is_trouble(cause) {
                 return Self(Failure::Trouble(causes.join(": ")));
             }
             next = cause.source();
         }
-        Self(Failure::Retry(causes.join(": ")))
+        Self(Failure::Retry(Reason::of_chain(&causes)))
     }
 }
 
 impl fmt::Display for JobError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Failure::Retry(reason)
-            | Failure::Trouble(reason)
-            | Failure::Reject(reason)
-            | Failure::Undecodable(reason) => formatter.write_str(reason),
+            Failure::Retry(reason) | Failure::Reject(reason) | Failure::Undecodable(reason) => {
+                formatter.write_str(&reason.text)
+            }
+            Failure::Trouble(text) => formatter.write_str(text),
             Failure::Snooze(time) => fmt::Display::fmt(&Snooze(*time), formatter),
         }
     }
@@ -256,7 +271,8 @@ where
 }
 
 fn extract<T: FromJob>(job: &Job) -> Result<T, JobError> {
-    T::from_job(job).map_err(|error| JobError(Failure::Undecodable(error.to_string())))
+    T::from_job(job)
+        .map_err(|error| JobError(Failure::Undecodable(Reason::of_chain(&[error.to_string()]))))
 }
 
 #[cfg(test)]
@@ -270,9 +286,12 @@ mod tests {
     #[test]
     fn the_chain_of_sources_decides_the_outcome() {
         let minute = Duration::from_mins(1);
-        assert_eq!(JobError::from("no stock").0, Failure::Retry("no stock".to_owned()));
+        let reason = Reason::of_chain(&["no stock".to_owned()]);
+        assert_eq!(JobError::from("no stock").0, Failure::Retry(reason));
         assert_eq!(JobError::from(Wrapped(Snooze(minute))).0, Failure::Snooze(minute));
         let rejected = JobError::from(Wrapped(Reject::new("no address")));
-        assert_eq!(rejected.0, Failure::Reject("cannot ship: no address".to_owned()));
+        assert_eq!(rejected.to_string(), "cannot ship: no address");
+        let reason = Reason::of_chain(&["cannot ship", "no address"].map(str::to_owned));
+        assert_eq!(rejected.0, Failure::Reject(reason));
     }
 }

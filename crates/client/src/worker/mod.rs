@@ -7,17 +7,20 @@ mod handler;
 mod outcomes;
 pub(crate) mod outputs;
 mod pool;
+mod reason;
 
 use std::future::{pending, poll_fn};
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use courant_wire::MessageId;
 use courant_wire::binary::Retry;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-pub use self::control::ResultError;
+pub use self::control::{JobRef, ResultError};
 pub use self::handler::{
     Data, FromJob, Handler, Job, JobError, Json, MsgPack, Next, Reject, Snooze,
 };
@@ -26,7 +29,7 @@ use crate::client::Client;
 use crate::destination::Destination;
 use crate::error::{EndOfSubscription, RequestError};
 use crate::limits::{LEASE_MAX, LEASE_MIN, PREFETCH_MAX, SHUTDOWN_STEP_WITHIN, milliseconds};
-use crate::message::Message;
+use crate::message::Origin;
 use crate::options::setters::setters;
 use crate::subscription::{Mode, Subscribe, Subscription};
 
@@ -37,6 +40,13 @@ const REJECTIONS_MAX: u32 = 15;
 
 /// A subscription, with the request that restores it.
 type Source = (Subscribe, Subscription);
+
+/// Something that a subscription has received.
+enum Arrival {
+    Job(Job),
+    /// The broker has canceled a job that this subscription delivered.
+    Canceled(Arc<Origin>, MessageId),
+}
 
 /// The reason that a [`Worker`] stopped before it was told to.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -67,6 +77,9 @@ pub enum WorkerError {
 /// lease is lost, the broker redelivers the message and the worker cancels the handler by dropping
 /// its future. If the connection is lost, the handler continues for one lease. When its message is
 /// redelivered in that time, it runs to the end, and the message is not handled again.
+///
+/// [`Client::cancel`] also drops the future. The next job of the same ordering key waits until that
+/// has happened, but not for work that the handler has moved to another task or thread.
 ///
 /// Each handler runs in its own task, and must use [`tokio::task::spawn_blocking`] for work that
 /// blocks.
@@ -167,8 +180,9 @@ impl Worker {
                 biased;
                 () = &mut stop => break Ok(()),
                 event = pool.next_event() => pool.apply(event).await,
-                (index, message) = next_message(&mut subscriptions) => match message {
-                    Ok(message) => pool.add(message).await,
+                (index, arrival) = next_arrival(&mut subscriptions) => match arrival {
+                    Ok(Arrival::Job(job)) => pool.add(job).await,
+                    Ok(Arrival::Canceled(origin, id)) => pool.cancel(&origin, id).await,
                     Err(end) if may_pass(&end) => {
                         let (request, _) = subscriptions.swap_remove(index);
                         pool.await_redeliveries(request.queue().as_deref());
@@ -243,12 +257,18 @@ async fn subscribe(
     Ok(subscriptions)
 }
 
-/// Waits for a message from any subscription. Their prefetch limits keep one from starving another.
-async fn next_message(sources: &mut [Source]) -> (usize, Result<Message, EndOfSubscription>) {
+/// Waits for any subscription. Their prefetch limits keep one from starving another.
+async fn next_arrival(sources: &mut [Source]) -> (usize, Result<Arrival, EndOfSubscription>) {
     poll_fn(|context| {
-        let polls = sources.iter_mut().map(|(_, it)| it.poll_message(context)).enumerate();
-        let mut polls = polls.map(|(index, poll)| poll.map(|message| (index, message)));
-        polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        for (index, (_, subscription)) in sources.iter_mut().enumerate() {
+            if let Poll::Ready(message) = subscription.poll_message(context) {
+                return Poll::Ready((index, message.map(|it| Arrival::Job(Job::new(it)))));
+            }
+            if let Some((origin, id)) = subscription.take_canceled() {
+                return Poll::Ready((index, Ok(Arrival::Canceled(origin, id))));
+            }
+        }
+        Poll::Pending
     })
     .await
 }

@@ -6,8 +6,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use courant_wire::Handle;
 use courant_wire::binary::Verdict;
+use courant_wire::{Handle, MessageId};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, timeout};
@@ -16,15 +16,16 @@ use super::Settings;
 use super::handler::{Failure, Handler, Job, JobError};
 use super::outcomes::{Identity, Outcome, Outcomes};
 use super::outputs::{Outputs, TROUBLE_DELAY};
+use super::reason::Reason;
 use crate::client::{Client, Status};
 use crate::connection::dial::jittered;
 use crate::limits::{SHUTDOWN_STEP_WITHIN, milliseconds};
-use crate::message::Message;
+use crate::message::{Message, Origin};
 use crate::trace::TraceContext;
 
 /// The longest interval at which the pool checks for overdue handlers.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The longest interval between renewals, which are how the pool learns that a job was canceled.
+/// The longest interval between renewals. A canceled job keeps its ordering key for twice as long.
 const RENEW_EVERY_MAX: Duration = Duration::from_secs(5);
 /// How long a retry waits for the canceled handler of its message.
 const STOP_WITHIN: Duration = Duration::from_secs(10);
@@ -63,6 +64,9 @@ pub(super) struct Pool {
 struct Running {
     job: Job,
     delivery: Delivery,
+    /// The delivery of a job that was canceled or has lost its lease. The pool extends it until the
+    /// handler has stopped, so that the next job of its ordering key does not start earlier.
+    revoked: Option<Job>,
     task: AbortHandle,
     since: Instant,
 }
@@ -83,6 +87,12 @@ impl Running {
         }
         self.job.cancel();
         self.task.abort();
+    }
+
+    /// Cancels the handler, and keeps its delivery until it has stopped.
+    fn revoke(&mut self) {
+        self.revoked = self.held().cloned();
+        self.cancel();
     }
 
     fn held(&self) -> Option<&Job> {
@@ -119,14 +129,15 @@ impl Pool {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.running.values().all(|it| matches!(it.delivery, Delivery::Canceled(_)))
+        self.running
+            .values()
+            .all(|it| matches!(it.delivery, Delivery::Canceled(_)) && it.revoked.is_none())
     }
 
     /// Adds a delivery. If a lost connection interrupted an earlier one of the same message, this
     /// one takes its place.
-    pub(super) async fn add(&mut self, message: Message) {
+    pub(super) async fn add(&mut self, job: Job) {
         self.follow_connection();
-        let job = Job::new(message);
         if job.delivered.epoch != self.epoch {
             return;
         }
@@ -149,6 +160,25 @@ impl Pool {
         self.waiting.push_back(job);
     }
 
+    /// Drops a job that the broker has canceled, or cancels its handler.
+    pub(super) async fn cancel(&mut self, origin: &Arc<Origin>, id: MessageId) {
+        self.follow_connection();
+        let is_it = |job: &Job| job.id() == Some(id) && Arc::ptr_eq(&job.origin, origin);
+        let index = self.waiting.iter().position(is_it);
+        let waiting = index.and_then(|index| self.waiting.remove(index));
+        let running = self.running.values_mut().find(|it| it.held().is_some_and(is_it));
+        if waiting.is_some() || running.is_some() {
+            let (queue, id) = (origin.queue.as_deref(), tracing::field::display(id));
+            tracing::info!(queue, id, "a job was canceled");
+        }
+        if let Some(running) = running {
+            running.revoke();
+        }
+        if let Some(job) = waiting {
+            job.release().await;
+        }
+    }
+
     /// Starts handlers for the waiting messages, up to the concurrency limit. A message does not
     /// start while an earlier handler of it still runs.
     pub(super) fn start_waiting<A: 'static>(&mut self, handler: &impl Handler<A>) {
@@ -159,7 +189,7 @@ impl Pool {
             let task =
                 self.handlers.spawn(run(handler.clone(), job.clone(), self.settings.timeout));
             let (delivery, since) = (Delivery::Held(job.clone()), Instant::now());
-            self.running.insert(task.id(), Running { job, delivery, task, since });
+            self.running.insert(task.id(), Running { job, delivery, revoked: None, task, since });
         }
     }
 
@@ -201,11 +231,11 @@ impl Pool {
                 let is_lost = |job: &Job| job.handle().is_some_and(|it| lost.contains(&it));
                 // A lease that the broker still has would cost an attempt when it expires.
                 for job in self.waiting.iter().filter(|job| is_lost(job)) {
-                    let _ = job.snooze(0).await;
+                    job.release().await;
                 }
                 self.waiting.retain(|job| !is_lost(job));
                 let running = self.running.values_mut().filter(|it| !it.job.is_complete());
-                running.filter(|it| it.held().is_some_and(is_lost)).for_each(Running::cancel);
+                running.filter(|it| it.held().is_some_and(is_lost)).for_each(Running::revoke);
             }
             Event::Synced(Some(before)) => self.outcomes.note_stored(before),
             Event::Synced(None) => {}
@@ -249,13 +279,16 @@ impl Pool {
         self.waiting.retain(|job| !is_requeued(job));
         self.renewals.abort_all();
         self.outcomes.note_disconnect();
+        for running in self.running.values_mut() {
+            running.revoked.take_if(|job| is_requeued(job));
+        }
         for running in self.running.values_mut().filter(|it| it.held().is_some_and(&is_requeued)) {
             running.delivery = Delivery::Awaited(Instant::now());
         }
     }
 
     /// Cancels the handlers whose messages were not redelivered within a lease, and those that
-    /// ignore their timeout.
+    /// ignore their timeout. A revoked delivery is released at that timeout.
     async fn check_handlers(&mut self) {
         let Settings { lease, timeout: time_max, .. } = self.settings;
         // A handler that blocks its thread does not stop, so other workers get a turn.
@@ -264,17 +297,24 @@ impl Pool {
                 let _ = job.snooze(0).await;
             }
         }
-        let mut failed = Vec::new();
+        let (mut failed, mut overdue) = (Vec::new(), Vec::new());
         for running in self.running.values_mut() {
+            let duration = running.since.elapsed();
+            if duration >= time_max {
+                overdue.extend(running.revoked.take());
+            }
             if matches!(running.delivery, Delivery::Awaited(since) if since.elapsed() >= lease)
-                || running.since.elapsed() >= time_max.saturating_add(lease)
+                || duration >= time_max.saturating_add(lease)
             {
-                failed.extend(running.held().cloned());
+                failed.extend(running.held().map(|job| (job.clone(), duration)));
                 running.cancel();
             }
         }
-        for job in failed {
-            self.report(&job, Err(timed_out(time_max).0)).await;
+        for job in overdue {
+            job.release().await;
+        }
+        for (job, duration) in failed {
+            self.report(&job, Err(timed_out(time_max).after(duration))).await;
         }
     }
 
@@ -301,18 +341,28 @@ impl Pool {
     /// Cancels the remaining handlers, and returns their messages once they have stopped.
     pub(super) async fn return_running(&mut self) {
         let held: Vec<_> = self.running.values().filter_map(Running::held).cloned().collect();
+        let revoked: Vec<_> =
+            self.running.values_mut().filter_map(|it| it.revoked.take()).collect();
         self.running.values_mut().for_each(Running::cancel);
         // A handler that blocks its thread does not stop.
         let _ = timeout(SHUTDOWN_STEP_WITHIN, self.handlers.shutdown()).await;
         for job in held {
             give_back(&job).await;
         }
+        for job in revoked {
+            job.release().await;
+        }
     }
 
     /// Reports the outcome of a handler, or keeps it for the redelivery.
     async fn finish(&mut self, id: Id, result: Result<(), JobError>) {
-        let Some(Running { job, delivery, .. }) = self.running.remove(&id) else { return };
-        let (outcome, old) = (result.map_err(|JobError(failure)| failure), job.handle());
+        let Some(Running { job, delivery, revoked, since, .. }) = self.running.remove(&id) else {
+            return;
+        };
+        if let Some(revoked) = revoked {
+            return revoked.release().await;
+        }
+        let (outcome, old) = (result.map_err(|error| error.after(since.elapsed())), job.handle());
         // A plain ack could end the job without its result.
         let is_in_doubt = outcome.is_ok() && job.may_have_result();
         match delivery {
@@ -332,10 +382,11 @@ impl Pool {
             Failure::Retry(reason) | Failure::Reject(reason) | Failure::Undecodable(reason),
         ) = &outcome
         {
-            let (queue, attempt) = (job.queue(), job.attempt());
+            let (queue, attempt, reason) = (job.queue(), job.attempt(), reason.text.as_str());
             let id = job.handle().map(|it| tracing::field::display(it.id));
             tracing::warn!(queue, id, attempt, reason, "a job failed");
         }
+        let Status { can_keep, supports_details, .. } = self.client.current_status();
         // If the connection has ended, the broker redelivers the message, so errors are ignored.
         match outcome {
             Ok(()) => {
@@ -348,12 +399,13 @@ impl Pool {
                 tracing::warn!(queue = job.queue(), reason, "a job was postponed");
                 let _ = job.snooze(milliseconds(TROUBLE_DELAY)).await;
             }
-            Err(Failure::Reject(reason)) => job.reject_because(&reason),
-            Err(Failure::Undecodable(reason)) if self.client.current_status().can_keep => {
-                job.dead_letter(&reason);
+            Err(Failure::Reject(reason)) => job.reject_because(&reason.encode(supports_details)),
+            Err(Failure::Undecodable(reason)) if can_keep => {
+                job.dead_letter(&reason.encode(supports_details));
             }
             Err(Failure::Retry(reason) | Failure::Undecodable(reason)) => {
-                job.nack_because(&reason, jittered(backoff(&self.settings, job.attempt())));
+                let delay = jittered(backoff(&self.settings, job.attempt()));
+                job.nack_because(&reason.encode(supports_details), delay);
             }
         }
     }
@@ -361,8 +413,8 @@ impl Pool {
     /// Extends all leases in the background.
     fn renew(&mut self) {
         let lease = self.settings.lease;
-        let jobs = self.running.values().filter_map(Running::held).chain(&self.waiting);
-        let handles: Vec<_> = jobs.filter_map(|job| job.handle()).collect();
+        let jobs = self.running.values().filter_map(|it| it.held().or(it.revoked.as_ref()));
+        let handles: Vec<_> = jobs.chain(&self.waiting).filter_map(|job| job.handle()).collect();
         if !handles.is_empty() {
             let (client, is_syncing) = (self.client.clone(), !self.sync.is_empty());
             self.renewals.spawn(async move {
@@ -391,7 +443,7 @@ async fn run<A>(handler: impl Handler<A>, job: Job, time_max: Duration) -> Resul
         match handler.handle(job.clone()).await {
             Ok(()) => outputs.confirmed().await.map_err(JobError::from),
             Err(JobError(Failure::Retry(reason))) if outputs.was_interrupted() => {
-                Err(JobError(Failure::Trouble(reason)))
+                Err(JobError(Failure::Trouble(reason.text)))
             }
             // A rejected job does not run again either, so its messages come first.
             Err(rejection @ JobError(Failure::Reject(_))) => {
@@ -420,7 +472,8 @@ async fn run<A>(handler: impl Handler<A>, job: Job, time_max: Duration) -> Resul
 }
 
 fn timed_out(time_max: Duration) -> JobError {
-    format!("the handler timed out after {time_max:?}").into()
+    let text = format!("the handler timed out after {time_max:?}");
+    JobError(Failure::Retry(Reason::without_stack(text)))
 }
 
 /// Extends leases, and returns those that no longer exist.

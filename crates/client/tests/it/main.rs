@@ -7,6 +7,7 @@ mod failover;
 mod node;
 mod sql;
 mod webhook;
+mod worker;
 
 #[test]
 fn the_readme_starts_with_the_worker_example() {

@@ -46,17 +46,29 @@ impl Node {
 impl Peer {
     /// Reads a frame, and returns its body after the request number.
     pub(crate) async fn read(&mut self) -> String {
+        String::from_utf8_lossy(&self.read_bytes().await).into_owned()
+    }
+
+    pub(crate) async fn read_bytes(&mut self) -> Vec<u8> {
         self.stream.read_u8().await.unwrap();
         let mut body = vec![0; self.stream.read_u32().await.unwrap() as usize - 4];
         self.req = self.stream.read_u32().await.unwrap();
         self.stream.read_exact(&mut body).await.unwrap();
-        String::from_utf8_lossy(&body).into_owned()
+        body
+    }
+
+    pub(crate) async fn write(&mut self, frames: &[u8]) {
+        self.stream.write_all(frames).await.unwrap();
     }
 
     pub(crate) async fn ok(&mut self) {
+        self.ok_with("").await;
+    }
+
+    pub(crate) async fn ok_with(&mut self, fields: &str) {
         let mut out = Vec::new();
-        reply::ok(&mut out, self.req, 0, b"");
-        self.stream.write_all(&out).await.unwrap();
+        reply::ok(&mut out, self.req, 0, fields.as_bytes());
+        self.write(&out).await;
     }
 
     pub(crate) async fn confirm(&mut self) {

@@ -6,6 +6,7 @@ pub mod backup;
 pub mod cluster;
 pub mod fulldisk;
 pub mod logins;
+pub mod lookups;
 pub mod memory_group;
 pub mod nginx;
 pub mod outages;

@@ -9,6 +9,7 @@ use crate::name::{Name, QueueId};
 use crate::queue::Queue;
 use crate::queue::chunk::states::StateSet;
 use crate::queue::chunks::{Entry, Next, Position};
+use crate::queue::delays::due_ms;
 use crate::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -141,7 +142,8 @@ impl Queue {
     fn see(&self, entry: &Entry, now_ms: u64) -> Seen {
         let Entry { seq, size, position } = *entry;
         let (conditions, past) = (self.conditions_of(position), self.past_of(seq));
-        let until_ms = conditions.not_before_ms.max(past.not_before_ms);
+        let until_ms =
+            conditions.not_before_ms.max(due_ms(past.not_before_ms, self.reserved_until_ms));
         let is_free = matches!(
             self.stored.chunks.free_at(position),
             Next::Entry(free) if free.seq == seq

@@ -8,6 +8,7 @@ pub(crate) mod copies;
 mod cross_shard;
 mod definition;
 mod exclusive;
+pub(crate) mod follow;
 pub(crate) mod list;
 mod lookup;
 pub(crate) mod owner;

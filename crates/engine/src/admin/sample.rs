@@ -61,6 +61,21 @@ pub struct SampledQueue {
     pub lacks_dead_letter_destination: bool,
     /// Its failures.
     pub failures: Failures,
+    /// The consumer with the oldest unacked message, if the queue has several consumers.
+    pub holder: Option<Holder>,
+}
+
+/// A consumer with unacked messages. It compares equal while that finishes none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Holder {
+    /// Its session.
+    pub session: SessionId,
+    /// The seq of its first unacked message.
+    pub seq: u64,
+    /// The number of deliveries that it has finished.
+    finished: u64,
+    /// Whether it has filled a prefetch limit of several messages.
+    pub is_full: bool,
 }
 
 impl SampledQueue {
@@ -165,7 +180,26 @@ impl Engine {
             returned: queue.returned(),
             lacks_dead_letter_destination: missing.is_some(),
             failures: queue.failures(now_ms),
+            holder: self.oldest_holder(queue),
         }
+    }
+
+    fn oldest_holder(&self, queue: &Queue) -> Option<Holder> {
+        let consumers = Some(&queue.consumers.all).filter(|it| it.len() > 1 && queue.leased > 0)?;
+        let all = consumers.iter().take(LOOKED_AT_MAX).filter_map(|id| {
+            let it = self.volatile.subscriptions.get(id.0)?;
+            let seq = self.volatile.leases.first(it.open)?.taken.seq;
+            let who = self.volatile.sessions.get(it.session)?;
+            let is_full =
+                it.credit.messages > 1 && (!it.credit.has_room() || it.is_without_room(who));
+            Some(Holder { session: SessionId(it.session), seq, finished: it.settled, is_full })
+        });
+        all.min_by_key(|it| it.seq)
+    }
+
+    /// Notes how often consumers have sent a message from a queue to the dead letters.
+    pub fn note_deaths(&mut self, queue: QueueId, first_seq: u64, count: u64, now_ms: u64) {
+        self.queues.edit(queue, |it| it.note_circling(first_seq, count, now_ms));
     }
 
     /// Returns the queues that hold the dead letters of another one.

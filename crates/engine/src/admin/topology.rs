@@ -420,6 +420,7 @@ impl Engine {
         while let Some(lease) = self.volatile.leases.first(subscription.open).map(|open| open.lease)
         {
             let open = self.volatile.leases.close(&mut subscription.open, lease);
+            self.volatile.canceled.remove(&lease);
             if open.is_some_and(|open| open.is_watched) {
                 self.volatile.note_closed(lease, Outcome::Gone(Cause::QueueDeleted), "");
             }

@@ -39,13 +39,11 @@ impl Engine {
     }
 
     /// Returns the deliveries that have outlived their sessions to their queues, delayed until
-    /// their deadlines. Unlike a lease, a delay is in the log, so the next leader honors it.
-    /// Without homes, that leader may run an earlier release, so the claims stay.
+    /// their deadlines. Unlike a lease, a delay is in the log, so the next run honors it.
     pub fn defer_claims(&mut self, now_ms: u64, effects: &mut Effects) {
         self.volatile.now_ms = self.volatile.now_ms.max(now_ms);
         let VolatileState { subscriptions, sessions, leases, .. } = &self.volatile;
         let left = subscriptions.iter().filter(|(_, it)| sessions.get(it.session).is_none());
-        let left = left.filter(|_| self.has_home_format());
         let claims: Vec<Open> = left.flat_map(|(_, it)| leases.iter(it.open)).copied().collect();
         let earlier: BTreeMap<_, _> =
             self.volatile.restored_leases.iter().map(|(earlier, it)| (*it, *earlier)).collect();

@@ -37,6 +37,9 @@ impl Engine {
         needs_read: &mut dyn FnMut(SessionId, u64, u32) -> bool,
     ) -> bool {
         self.volatile.now_ms = self.volatile.now_ms.max(now_ms);
+        if !self.volatile.reported_jobs.is_empty() {
+            self.return_reserved(now_ms, effects);
+        }
         let mut left = Budget { messages: STEP_MESSAGES_MAX, bytes: STEP_BYTES_MAX };
         while !left.is_spent() {
             let Some(id) = self.queues.lists.dirty.pop_front() else { break };

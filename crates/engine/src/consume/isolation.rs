@@ -64,13 +64,18 @@ impl Engine {
     }
 
     /// Notes that a worker has tried to extend a delivery that has ended. It still has the job, so
-    /// only its connection was lost, and the message is no longer a suspect.
+    /// only its connection was lost, and the message is no longer a suspect. If the job is
+    /// reserved, the next dispatch returns it.
     #[cold]
     pub(super) fn note_survivor(&mut self, session: SessionId, seq: u64) {
         let volatile = &mut self.volatile;
         let Some(who) = volatile.sessions.get_mut(session.0) else { return };
-        let own = who.subscriptions.iter().filter_map(|id| volatile.subscriptions.get(id.0));
-        for worker in own.filter(|it| it.is_worker) {
+        let own = who
+            .subscriptions
+            .iter()
+            .filter_map(|id| Some((*id, volatile.subscriptions.get(id.0)?)));
+        for (id, worker) in own.filter(|(_, it)| it.is_worker) {
+            volatile.reported_jobs.insert((id, seq));
             self.queues
                 .edit(worker.queue, |queue| queue.suspects.as_mut().map(|it| it.acquit(seq)));
             if let Some(Isolation::Running(lease)) = who.isolation
@@ -123,7 +128,7 @@ impl Engine {
                     self.volatile
                         .leases
                         .iter(list)
-                        .filter(|it| !it.is_unread)
+                        .filter(|it| !it.is_unread && it.queue == oldest.queue)
                         .for_each(|it| suspects.note_crash(it.taken.seq));
                 });
             } else if !oldest.is_buffered {

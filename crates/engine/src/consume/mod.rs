@@ -1,5 +1,6 @@
 //! The consume path: subscriptions, dispatch, acknowledgments and dead letters.
 
+mod cancel;
 mod claims;
 mod deprecated;
 pub(crate) mod dispatch;
@@ -8,6 +9,7 @@ mod isolation;
 pub(crate) mod moving;
 pub(crate) mod prefetch;
 mod reading;
+mod reserve;
 pub(crate) mod resume;
 mod retry_delay;
 pub(crate) mod revocation;

@@ -204,7 +204,7 @@ impl Engine {
     }
 
     /// Opens the lease of a message that has been taken for a restored subscription.
-    fn lease_again(
+    pub(super) fn lease_again(
         &mut self,
         (id, visibility_ms): (SubscriptionId, Option<u64>),
         (queue, taken): (QueueId, Taken),

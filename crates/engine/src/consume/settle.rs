@@ -14,15 +14,25 @@ use crate::refusal::Refusal;
 use crate::setting::definition::Definition;
 use crate::state::volatile::VolatileState;
 
-/// Longest text of a consumer that is kept with a message, in bytes.
+/// The most bytes of a consumer's reason, and of its details, that are kept with a message.
 const TEXT_BYTES_MAX: usize = 512;
+const DETAILS_BYTES_MAX: usize = 16 << 10;
+/// The character between a reason and its details.
+const SEPARATOR: char = '\u{1e}';
 
 /// The most failed attempts of a message that are reported, so that a loop hides no other failure.
 const REPORTED_ATTEMPTS_MAX: u16 = 25;
 
-/// As much of a text as is kept.
+/// Returns the part of a consumer's text that is kept. Details are kept only as a whole.
 pub fn excerpt(text: &str) -> &str {
-    &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
+    let (reason, details) = split_details(text);
+    let fits = reason.len() <= TEXT_BYTES_MAX && details.len() <= DETAILS_BYTES_MAX;
+    if fits { text } else { &reason[..reason.floor_char_boundary(TEXT_BYTES_MAX)] }
+}
+
+/// Splits a consumer's text into the reason and its details, which can be empty.
+pub fn split_details(text: &str) -> (&str, &str) {
+    text.split_once(SEPARATOR).filter(|(_, it)| it.starts_with('{')).unwrap_or((text, ""))
 }
 
 /// How a delivery is closed.
@@ -103,14 +113,13 @@ impl Engine {
             Selector::Message(seq) => {
                 let handle = self.only_open(session, seq)?;
                 let id = self.holder(session, handle)?;
-                self.settle_one(id, handle.lease, verdict, now_ms, effects);
-                Ok(1)
+                let is_there = self.settle_one(id, handle.lease, verdict, now_ms, effects);
+                if is_there { Ok(1) } else { Err(Refusal::NotOpen) }
             }
             Selector::UpTo(handle) => {
                 let id = self.holder(session, handle)?;
                 let list = self.volatile.subscriptions.get(id.0).map_or_default(|s| s.open);
-                let named = self.volatile.leases.at(handle.lease);
-                if named.is_none_or(|open| !self.queues.all.contains_key(&open.queue)) {
+                if self.is_orphan(handle) {
                     return Err(Refusal::NotOpen);
                 }
                 let is_step = !matches!(verdict.0, Verdict::Extend(_));
@@ -139,7 +148,9 @@ impl Engine {
                 let is_there = open.is_some_and(|open| self.queues.all.contains_key(&open.queue));
                 if is_there { Ok(()) } else { Err(Refusal::NotOpen) }
             }
-            Selector::Message(seq) => self.only_open(session, seq).map(|_| ()),
+            Selector::Message(seq) => {
+                self.may_settle(session, Selector::One(self.only_open(session, seq)?))
+            }
         }
     }
 
@@ -154,7 +165,11 @@ impl Engine {
     /// Returns true for an unacked delivery whose queue has been deleted.
     pub fn is_orphan(&self, handle: Handle) -> bool {
         let open = self.volatile.leases.get(handle.lease, handle.seq);
-        open.is_some_and(|open| !self.queues.all.contains_key(&open.queue))
+        open.is_some_and(|open| self.has_lost_queue(open))
+    }
+
+    fn has_lost_queue(&self, open: &Open) -> bool {
+        !self.queues.all.contains_key(&open.queue) && open.queue != QueueId::CANCELED
     }
 
     /// Returns true if a session has a subscription to a queue, or has claimed from it.
@@ -185,7 +200,7 @@ impl Engine {
         for id in &who.subscriptions {
             let Some(subscription) = self.volatile.subscriptions.get(id.0) else { continue };
             for open in self.volatile.leases.iter(subscription.open) {
-                if open.taken.seq == seq && self.queues.all.contains_key(&open.queue) {
+                if open.taken.seq == seq && !self.has_lost_queue(open) {
                     if found.is_some() {
                         return Err(Refusal::Ambiguous);
                     }
@@ -251,6 +266,9 @@ impl Engine {
     ) -> bool {
         if let Verdict::Extend(ms) = verdict {
             let queue = self.extend_lease((id, lease), ms, now_ms);
+            if queue.is_none() {
+                self.extend_canceled((id, lease), now_ms, effects);
+            }
             return queue
                 .and_then(|it| self.queues.edit(it, |it| it.extended_ms = now_ms))
                 .is_some();
@@ -319,9 +337,9 @@ impl Engine {
     #[inline]
     fn finish(&mut self, open: &Open, closing: &Closing<'_>, effects: &mut Effects) -> bool {
         if open.is_watched {
-            self.volatile.note_closed(open.lease, closing.outcome, closing.text);
+            self.volatile.note_closed(open.lease, closing.outcome, split_details(closing.text).0);
         }
-        if closing.outcome != Outcome::Gone(Cause::Acked) {
+        if closing.outcome != Outcome::Gone(Cause::Acked) || open.queue == QueueId::CANCELED {
             return self.finish_unhandled(open, closing, effects);
         }
         let done = self.queues.edit(open.queue, |queue| {
@@ -338,26 +356,38 @@ impl Engine {
         &Closing { outcome, delay_ms, text }: &Closing<'_>,
         effects: &mut Effects,
     ) -> bool {
+        if open.queue == QueueId::CANCELED {
+            self.end_canceled(open.lease);
+            return false;
+        }
         let VolatileState { now_ms, is_closing, ref subscriptions, ref sessions, .. } =
             self.volatile;
         let holder = subscriptions.get(open.subscription.0);
         let session = holder.and_then(|it| sessions.get(it.session));
         let counts_returns = !is_closing && session.is_some_and(|it| it.counts_returns);
+        let is_worker = holder.is_some_and(|it| it.is_worker);
         let done = self.queues.edit(open.queue, |queue| {
             queue.count_lease_end(open.taken.size);
             if !open.is_unread && outcome != Outcome::Gone(Cause::Purged) {
                 let (seq, session) = (open.taken.seq, holder.map(|it| SessionId(it.session)));
-                queue.note_unhandled(seq, outcome, text, now_ms);
+                let (reason, details) = split_details(text);
+                queue.note_unhandled(seq, outcome, reason, now_ms);
                 let is_failure = !matches!(outcome, Outcome::Ready(why) if !why.is_failure());
                 if is_failure && open.taken.attempts.failed < REPORTED_ATTEMPTS_MAX {
-                    let reason = text[..text.floor_char_boundary(REASON_BYTES_MAX)].to_owned();
-                    let failed = FailedDelivery { seq, queue: queue.id, outcome, session, reason };
+                    let reason = reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned();
+                    let (queue, details) = (queue.id, details.to_owned());
+                    let failed = FailedDelivery { seq, queue, outcome, session, reason, details };
                     effects.failures.push(failed);
                 }
             }
             match outcome {
                 Outcome::Gone(cause) => {
                     queue.reject(open.taken, cause, (ReturnCause::Nacked, text), effects);
+                }
+                Outcome::Ready(ReturnCause::Released)
+                    if is_closing && is_worker && !open.is_unread && delay_ms.is_none() =>
+                {
+                    queue.reserve(open.taken, now_ms, effects);
                 }
                 Outcome::Ready(mut why) => {
                     let settings = &queue.policies;
@@ -368,7 +398,7 @@ impl Engine {
                         why = ReturnCause::ConsumerLost;
                     }
                     let is_fatal = matches!(why, ReturnCause::ConsumerLost | ReturnCause::TimedOut);
-                    let delay_ms = if is_fatal && holder.is_some_and(|it| it.is_worker) {
+                    let delay_ms = if is_fatal && is_worker {
                         queue.crash_delay_ms(open.taken.seq)
                     } else {
                         delay_ms
@@ -487,8 +517,10 @@ impl Engine {
     fn time_out(&mut self, id: SubscriptionId, lease: Lease, effects: &mut Effects) {
         let Some(open) = self.volatile.leases.at(lease).copied() else { return };
         let worker = self.volatile.subscriptions.get(id.0).filter(|it| it.is_worker);
-        let is_known = worker.is_some_and(|it| !self.volatile.unresponsive.insert(it.session));
-        if open.is_buffered || is_known {
+        let unresponsive = &mut self.volatile.unresponsive;
+        let is_excused = open.queue == QueueId::CANCELED
+            || worker.is_some_and(|it| !unresponsive.insert(it.session));
+        if open.is_buffered || is_excused {
             self.close((id, lease), &Outcome::Ready(ReturnCause::Released).into(), effects);
             return;
         }

@@ -14,7 +14,9 @@ use crate::id::{SessionId, SubscriptionId};
 use crate::internal::is_internal;
 use crate::limits::STEP_MESSAGES_MAX;
 use crate::name::QueueId;
+use crate::queue::Queue;
 use crate::queue::chunks::{Absent, Entry, Next, Position};
+use crate::queue::delays::due_ms;
 use crate::refusal::Refusal;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,9 +45,10 @@ impl Engine {
         let mut stale = Vec::new();
         for (index, (seq, lease)) in messages.iter().enumerate() {
             let open = lease.and_then(|lease| self.volatile.leases.get(lease, *seq));
-            if let Some(open) = open.filter(|open| open.queue == queue) {
+            let canceled_in = open.and_then(|it| Some(self.volatile.canceled.get(&it.lease)?.0));
+            if let Some(open) = open.filter(|open| canceled_in.unwrap_or(open.queue) == queue) {
                 self.settle_held(queue, (open.subscription, open.lease), verdict, effects);
-                results.push(Some(Ok(())));
+                results.push(Some(canceled_in.map_or(Ok(()), |_| Err(Refusal::NoSuchMessage))));
                 continue;
             }
             results.push(match self.find_waiting(queue, *seq) {
@@ -142,25 +145,6 @@ impl Engine {
         Ok(found.into_iter().collect())
     }
 
-    /// Deletes a message, even if a consumer holds it. Returns whether it was in the queue, or
-    /// `None` if the pages in [`Effects::wanted`] have to be installed first.
-    pub fn cancel_message(&mut self, id: QueueId, seq: u64, effects: &mut Effects) -> Option<bool> {
-        match self.find_waiting(id, seq) {
-            Next::Entry(entry) => Some(
-                self.queues.edit(id, |it| it.take_out(entry, Cause::Purged, effects)).is_some(),
-            ),
-            Next::Cold(absent) => {
-                self.want_page(id, &absent, effects);
-                None
-            }
-            Next::None => {
-                let held = self.volatile.leases.of_queue(id).find(|(held, ..)| *held == seq);
-                let closing = Outcome::Gone(Cause::Purged).into();
-                Some(held.is_some_and(|(_, by, lease)| self.close((by, lease), &closing, effects)))
-            }
-        }
-    }
-
     /// Returns true if a queue's entry for a message is in memory, or if it has none. Otherwise
     /// this requests the page.
     pub fn is_loaded(&self, queue: QueueId, seq: u64, effects: &mut Effects) -> bool {
@@ -175,8 +159,9 @@ impl Engine {
         let Next::Entry(entry) = self.find_waiting(queue, seq) else { return false };
         // A delay of 0 would not be written to the WAL.
         let (waiting, snooze) = ((queue, entry, Lease::NONE), (Verdict::Snooze(1), ""));
-        let due_ms = self.queues.get(queue).map_or(0, |it| it.past_of(seq).not_before_ms);
-        due_ms > self.volatile.now_ms && self.reschedule(waiting, snooze, effects).is_ok()
+        let end_of = |it: &Queue| due_ms(it.past_of(seq).not_before_ms, it.reserved_until_ms);
+        self.queues.get(queue).map_or(0, end_of) > self.volatile.now_ms
+            && self.reschedule(waiting, snooze, effects).is_ok()
     }
 
     fn may_settle_in(&self, session: SessionId, queue: QueueId) -> Result<(), Refusal> {
@@ -234,12 +219,14 @@ impl Engine {
     }
 
     /// Returns whether a message's delay is the claim of this handle, from [`Self::defer_claims`].
-    /// Returns `None` unless the message is delayed and the handle is from an earlier leader.
+    /// Returns `None` unless the message is delayed and the handle is from an earlier run. A
+    /// standalone broker also returns `None` for another handle, which can therefore reject it.
     fn is_claim_holder(&self, queue: QueueId, Handle { seq, lease }: Handle) -> Option<bool> {
         let is_old = lease != Lease::NONE && !self.volatile.leases.is_of_this_run(lease);
         let end_ms = self.queues.get(queue)?.past_of(seq).not_before_ms;
-        let is_delayed = self.has_home_format() && end_ms > self.volatile.now_ms;
-        (is_old && is_delayed).then(|| end_ms == claim_end_ms(end_ms, lease))
+        let is_holder = end_ms == claim_end_ms(end_ms, lease);
+        let is_known = is_holder || self.has_home_format();
+        (is_old && end_ms > self.volatile.now_ms && is_known).then_some(is_holder)
     }
 
     /// Extends or ends the delay of a deferred claim or a retry. No attempt fails.

@@ -9,7 +9,7 @@ use crate::effect::Effects;
 use crate::engine::Engine;
 use crate::limits::CHUNK_ENTRIES;
 use crate::name::{Name, QueueId};
-use crate::queue::chunk::columns::{Columns, Row};
+use crate::queue::chunk::columns::{Columns, Rare, Row};
 use crate::queue::chunk::states::{State, StateSet};
 use crate::queue::chunk::{Chunk, Entries, Sum, Sums, Timer};
 use crate::queue::chunks::Position;
@@ -66,6 +66,9 @@ impl Engine {
             }
         }
         let count = |chunk: &Chunk| u32::try_from(chunk.sums.alive.count).unwrap_or(u32::MAX);
+        if place.chunk.outline.mask & Rare::FIRST_SEQS != 0 {
+            self.snapshots.unindexed_below = self.snapshots.unindexed_below.max(seqs.end() + 1);
+        }
         let (rebuilt, is_known) = place.chunk.rebuilt(&rows)?;
         let (alive_before, alive) = (count(&place.chunk), count(&rebuilt));
         queue.stored.chunks.edit(number, |chunk| *chunk = rebuilt);

@@ -2,7 +2,7 @@
 
 use crate::engine::Engine;
 use crate::name::QueueId;
-use crate::record::UsedKey;
+use crate::record::{Record, UsedKey};
 use crate::state::dedup::LooseKeys;
 use crate::state::dedup::{held_by, identity};
 use crate::state::route::Route;
@@ -37,6 +37,18 @@ impl Engine {
         } else {
             self.volatile.keys.transient.add(key, now_ms);
         }
+    }
+
+    /// Frees the key that a message has used. Returns the record that does so for a logged key.
+    pub fn release_key(&mut self, seq: u64, now_ms: u64) -> Option<Record<'static>> {
+        if let Some(hash) = self.volatile.keys.transient.of_message(seq, now_ms) {
+            let key = UsedKey { hash, seq: self.number(), until_ms: 0 };
+            self.volatile.keys.transient.add(key, now_ms);
+            return None;
+        }
+        let hash = self.durable.used_keys.of_message(seq, now_ms)?;
+        let key = UsedKey { hash, seq: self.number(), until_ms: 0 };
+        Some(Record::KeyUsed { key, time_ms: now_ms })
     }
 
     /// How many keys were forgotten before their time since the last call.

@@ -14,7 +14,21 @@ use std::collections::BTreeMap;
 /// Scanning this many entries costs a step as much as changing one.
 pub(super) const SCANS_PER_MESSAGE: usize = 64;
 
+/// The due time that marks a reserved job. Earlier releases deliver such a job at once.
+pub(crate) const RESERVED: u64 = 1;
+/// How long reserved jobs wait after a start.
+const RESERVED_MS: u64 = 10_000;
+
+/// Translates the stored due time of a message.
+pub(crate) fn due_ms(stored_ms: u64, reserved_until_ms: u64) -> u64 {
+    if stored_ms == RESERVED { reserved_until_ms.max(RESERVED) } else { stored_ms }
+}
+
 impl Queue {
+    pub(crate) fn begin_reservations(&mut self, now_ms: u64) {
+        self.reserved_until_ms = now_ms.saturating_add(RESERVED_MS);
+    }
+
     /// Delays a message that is in memory.
     pub(super) fn delay(&mut self, position: Position, due_ms: u64) {
         self.stored.chunks.set_state(position, State::Delayed);
@@ -66,8 +80,10 @@ impl Queue {
         let Some(place) = self.stored.chunks.place_mut(number) else { return 0 };
         let (chunk, unrecorded) = (&*place.chunk, unrecorded_retries(&self.unrecorded, place));
         let (mut due, mut due_of) = (Vec::new(), chunk.due_times(&unrecorded));
+        let translate = |stored_ms| due_ms(stored_ms, self.reserved_until_ms);
+        let mut due_of_row = |row| translate(due_of(row));
         let mut next_ms = if chunk.is_cold() { chunk.delay.missing_ms } else { NEVER };
-        chunk.each_resident(&StateSet::DELAYED, |index, row| match due_of(row) {
+        chunk.each_resident(&StateSet::DELAYED, |index, row| match due_of_row(row) {
             due_ms if due_ms > now_ms => next_ms = next_ms.min(due_ms),
             _ => {
                 let has = chunk.columns().conditions(row);

@@ -9,6 +9,8 @@ use crate::internal::role::QueueRole;
 pub(crate) const REASON_BYTES_MAX: usize = 200;
 /// The longest pause between two returns of a message that is in a loop.
 const LOOP_PAUSE_MS_MAX: u64 = 120_000;
+/// The longest way of a dead letter back to its queue, if it is in a loop.
+const CIRCLE_MS_MAX: u64 = 360_000;
 
 /// Running totals, and the details of the latest failures.
 #[derive(Debug, Clone, Default)]
@@ -33,6 +35,8 @@ pub struct Failures {
     pub reason: String,
     /// The message that has been returned most often of late.
     pub repeated: Option<Repeated>,
+    /// The message that has been dead-lettered most often of late, under its first seq.
+    pub circling: Option<Repeated>,
 }
 
 /// A message that consumers return again and again.
@@ -73,6 +77,19 @@ impl Queue {
         }
     }
 
+    /// Notes that consumers have sent a message to the dead letters this many times.
+    pub(crate) fn note_circling(&mut self, seq: u64, returns: u64, now_ms: u64) {
+        if self.circling(now_ms).is_none_or(|it| it.returns <= returns) {
+            let it = Repeated { seq, returns, cause: ReturnCause::Nacked, at_ms: now_ms };
+            self.failures.get_or_insert_default().circling = Some(it);
+        }
+    }
+
+    fn circling(&self, now_ms: u64) -> Option<Repeated> {
+        let it = self.failures.as_ref()?.circling?;
+        (now_ms.saturating_sub(it.at_ms) <= CIRCLE_MS_MAX).then_some(it)
+    }
+
     #[cold]
     pub(crate) fn note_discarded(&mut self, cause: Cause) {
         // Replacing the latest value is no loss, and neither is the expiry of an MQTT message.
@@ -109,7 +126,8 @@ impl Queue {
 
     pub(crate) fn failures(&self, now_ms: u64) -> Failures {
         let all = self.failures.as_deref().cloned().unwrap_or_default();
-        Failures { repeated: self.repeated(now_ms), in_a_row: self.failures_in_a_row(), ..all }
+        let (repeated, circling) = (self.repeated(now_ms), self.circling(now_ms));
+        Failures { repeated, circling, in_a_row: self.failures_in_a_row(), ..all }
     }
 
     /// Returns about how many of its messages have been delivered and returned.

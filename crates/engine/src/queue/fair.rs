@@ -297,7 +297,10 @@ impl Queue {
         if self.fair.as_mut().is_none_or(|fair| fair.ended_early.remove(&taken.position)) {
             return;
         }
-        let key = self.conditions_of(taken.position).key;
+        self.end_turn_of(self.conditions_of(taken.position).key);
+    }
+
+    pub(super) fn end_turn_of(&mut self, key: u64) {
         if self.fair.as_mut().is_some_and(|fair| fair.close(key)) {
             self.needs(Need::Turn);
         }

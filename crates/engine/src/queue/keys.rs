@@ -89,6 +89,14 @@ impl Keys {
         holder.is_provisional &= holder.position != position;
     }
 
+    /// Passes a key on, if the message `from` holds it.
+    pub(crate) fn replace_holder(&mut self, key: u64, from: Position, to: Position) {
+        if let Some(holder) = self.holders.get_mut(&key).filter(|it| it.position == from) {
+            self.ready.remove(&from);
+            *holder = Holder { position: to, is_provisional: false };
+        }
+    }
+
     /// Like [`Self::hold`], but only for the message that is next in the key's order.
     pub(crate) fn confirm_holder(&mut self, key: u64, position: Position) {
         if let Some(holder) = self.holders.get_mut(&key) {

@@ -236,6 +236,8 @@ pub(crate) struct Queue {
     failures: Option<Box<failures::Failures>>,
     /// When a consumer last extended a lease; 0 if none has.
     pub(crate) extended_ms: u64,
+    /// Until when the jobs that workers held at the last shutdown are kept for them.
+    pub(crate) reserved_until_ms: u64,
     /// Whether a delivery has requested a page since the last one arrived.
     awaits_page: bool,
     pub(crate) name: Name,
@@ -304,6 +306,7 @@ impl Queue {
             left: None,
             failures: None,
             extended_ms: 0,
+            reserved_until_ms: 0,
             owner: None,
             source: None,
             topic_bytes: None,
@@ -393,7 +396,8 @@ impl Queue {
     /// Appends a message with a higher number than all before.
     #[inline]
     pub(crate) fn append(&mut self, seq: u64, size: u32, conditions: &Conditions) {
-        let is_plain = conditions.is_plain() && !self.policies.adds_conditions();
+        let is_plain =
+            conditions.is_plain() && conditions.first_seq == 0 && !self.policies.adds_conditions();
         let (size, here) = if is_plain {
             (size, None)
         } else {
@@ -431,7 +435,7 @@ impl Queue {
         let mut unsorted = Vec::new();
         for place in &self.stored.chunks.places {
             let outline = &place.chunk.outline;
-            self.has_rare |= outline.mask & !Rare::TIMES != 0;
+            self.has_rare |= outline.mask & !(Rare::TIMES | Rare::FIRST_SEQS) != 0;
             outline.priorities.iter().for_each(|priority| self.ready.note_priority(priority));
             self.delays.adopt(place);
             if self.expires_on_time {

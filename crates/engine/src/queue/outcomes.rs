@@ -4,6 +4,7 @@
 use super::chunk::history::Past;
 use super::chunk::states::{State, StateSet};
 use super::chunks::{Entry, Position};
+use super::delays::RESERVED;
 use super::stored::Fate;
 use super::{DeadLetters, Leaving, Need, Queue, Taken, Unrecorded};
 use crate::delivery::{Attempts, Cause, ReturnCause};
@@ -16,13 +17,11 @@ use crate::record::{Back, Record, SeqRange};
 const KEPT_OUTCOMES: usize = 4;
 const UNWRITTEN_REASON_BYTES_MAX: usize = 256 << 10;
 
+/// Stands for a canceled message as the holder of its ordering key.
+const CANCELED: Position = Position(u64::MAX);
+
 /// Stands for the number of failed attempts of a message that a consumer rejected.
 const REJECTED: u16 = u16::MAX;
-
-/// Returns true for the causes that dead-letter a message if it has a destination.
-fn is_death(cause: Cause) -> bool {
-    matches!(cause, Cause::Rejected | Cause::Expired | Cause::Overflow | Cause::MaxAttempts)
-}
 
 impl Queue {
     /// A message that was handed over was not handled: it goes back into its place, unless it
@@ -104,6 +103,32 @@ impl Queue {
         self.leave(taken.entry(), cause, effects);
     }
 
+    /// Removes an unacked message, but keeps its ordering key and that key's turn in use until
+    /// [`Self::release_canceled`]. Returns the key, or 0 if it has none.
+    pub(crate) fn cancel(&mut self, taken: Taken, effects: &mut Effects) -> u64 {
+        let key = self.conditions_of(taken.position).key;
+        self.count_lease_end(taken.size);
+        self.totals.settled += 1;
+        if key == 0 {
+            self.end_turn(&taken);
+        }
+        self.keys.replace_holder(key, taken.position, CANCELED);
+        self.leave(taken.entry(), Cause::Purged, effects);
+        key
+    }
+
+    /// Lets the next message of a canceled one's key go.
+    pub(crate) fn release_canceled(&mut self, key: u64) {
+        self.end_turn_of(key);
+        self.release_key(key, CANCELED);
+    }
+
+    /// Requeues a message that a worker holds at a shutdown, so that it can get it back.
+    pub(crate) fn reserve(&mut self, taken: Taken, now_ms: u64, effects: &mut Effects) {
+        self.begin_reservations(now_ms);
+        self.come_back(taken, (ReturnCause::Released, Some(RESERVED), ""), 0, effects);
+    }
+
     /// The same of one that was not handled, with what its consumer said of it.
     pub(crate) fn reject(
         &mut self,
@@ -163,7 +188,7 @@ impl Queue {
 
     #[inline(never)]
     fn becomes_dead_letter(&self, seq: u64, cause: Cause) -> bool {
-        is_death(cause)
+        cause.is_death()
             && (self.policies.dead_letters() != DeadLetters::None
                 || self.past_of(seq).attempts.failed == REJECTED && self.keeps_failures())
     }
@@ -200,7 +225,7 @@ impl Queue {
             self.push_dead_letter(&entry, cause);
             self.note_settling(entry.size);
         } else {
-            if is_death(cause) {
+            if cause.is_death() {
                 self.note_discarded(cause);
             }
             self.note_dropped(cause, 1, effects);

@@ -5,7 +5,7 @@
 //!   │ count × index u16, if the page omits entries │ history, if it has one
 //!
 //!     optional columns:  count × deadline u64 │ not before u64 │ ordering key u64 │ admitted u64
-//!                        │ priority u8
+//!                        │ first seq u64 │ priority u8
 //!     history:           reasons u8, then for each returned message:  delta u32 │ deliveries u16
 //!                        │ failed attempts u16 │ not before u64 │ reasons × record u64
 //! ```
@@ -130,6 +130,7 @@ pub(crate) fn put_rare(out: &mut Vec<u8>, columns: &Columns, mask: u8) {
         (Rare::NOT_BEFORES, &rare.not_befores, 0),
         (Rare::KEYS, &rare.keys, 0),
         (Rare::TIMES, &rare.times, 0),
+        (Rare::FIRST_SEQS, &rare.first_seqs, 0),
     ];
     for (_, column, default) in wide.into_iter().filter(|(bit, ..)| mask & bit != 0) {
         (0..count).for_each(|row| put_u64(out, column.get(row).copied().unwrap_or(default)));
@@ -151,6 +152,7 @@ pub(crate) fn take_rare(
         (Rare::NOT_BEFORES, &mut rare.not_befores),
         (Rare::KEYS, &mut rare.keys),
         (Rare::TIMES, &mut rare.times),
+        (Rare::FIRST_SEQS, &mut rare.first_seqs),
     ];
     for (_, column) in wide.into_iter().filter(|(bit, _)| mask & bit != 0) {
         let (numbers, _) = input.take(count * 8)?.as_chunks::<8>();

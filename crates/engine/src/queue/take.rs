@@ -3,6 +3,7 @@
 use super::chunk::history::Past;
 use super::chunk::states::{State, StateSet};
 use super::chunks::{Absent, Entry, Position, split};
+use super::delays::due_ms;
 use super::ready::{First, Rank, ranked};
 use super::{Need, Queue, Taken};
 use crate::delivery::{Attempts, Cause};
@@ -84,11 +85,12 @@ impl Queue {
             return false;
         }
         let key = if self.keeps_key_order() { has.key } else { 0 };
-        let not_before_ms = has.not_before_ms.max(past.not_before_ms);
+        let retry_ms = due_ms(past.not_before_ms, self.reserved_until_ms);
+        let not_before_ms = has.not_before_ms.max(retry_ms);
         // A retry keeps its turn, even if an earlier message has the key after a restart. A message
         // that was published with a delay joins the line only when it is due.
         let is_due = not_before_ms <= now_ms && (key == 0 || !self.awaits_timers(entry, past));
-        let needs_key = key != 0 && (past.not_before_ms > now_ms || is_due);
+        let needs_key = key != 0 && (retry_ms > now_ms || is_due);
         if needs_key && self.keys.has_to_wait(key, entry.position) {
             self.block(rank);
             return false;

@@ -15,6 +15,7 @@
 //!     8, 9:    after `paged`, the earliest deadline u64 │ a bit for each priority, u32
 //!              │ if bit 0 is set: the bits for priorities 32 to 255, 7 × u32
 //!              │ if there are times: that of the first entry, u64
+//!              │ if there are first seqs: the lowest u64 and the highest u64
 //!   + 64:  then, if paged, retained entries u32 │ their bytes u64, and in any case a bit per entry
 //!   + 128: then the queue that the messages were published to, u32
 //!   + 32:  then rows of the page u32 │ its history u8 │ items in that u32 │ returned messages u32
@@ -78,7 +79,9 @@ impl Chunk {
         let mask = self.outline.mask;
         if self.sums.alive.count == 0 {
             0
-        } else if is_extended && (self.has_waits() || self.origin.is_some()) {
+        } else if mask & Rare::FIRST_SEQS != 0
+            || is_extended && (self.has_waits() || self.origin.is_some())
+        {
             EXTENDED
         } else if mask & Rare::TIMES != 0 || self.sums.retained.count > 0 || self.origin.is_some() {
             WITH_ALL
@@ -223,6 +226,10 @@ impl ChunkWriter {
         }
         if outline.mask & Rare::TIMES != 0 {
             put_u64(out, outline.begun_ms);
+        }
+        if outline.mask & Rare::FIRST_SEQS != 0 {
+            put_u64(out, outline.first_seqs.0);
+            put_u64(out, outline.first_seqs.1);
         }
         if !is_all_alive {
             put_states(out, &place.chunk, &StateSet::ALIVE);
@@ -400,6 +407,10 @@ fn take_paged(input: &mut Input<'_>, tag: u8, mask: u8) -> Result<Chunk, Bad> {
     let has_more = added_for(mask) == WITH_MORE;
     let priorities = if has_more { Priorities::decode(input)? } else { Priorities::default() };
     let begun_ms = if mask & Rare::TIMES == 0 { 0 } else { input.u64()? };
+    let mut outline = Outline { mask, earliest, priorities, begun_ms, ..Outline::default() };
+    if mask & Rare::FIRST_SEQS != 0 {
+        outline.first_seqs = (input.u64()?, input.u64()?);
+    }
     let has = |is: bool, bit: u8| is == (mask & bit != 0);
     if !has(earliest != NEVER, Rare::DEADLINES) || !has(!priorities.is_empty(), Rare::PRIORITIES) {
         return Err(input.bad("invalid entry attributes in a chunk"));
@@ -413,7 +424,6 @@ fn take_paged(input: &mut Input<'_>, tag: u8, mask: u8) -> Result<Chunk, Bad> {
     if count_bits(&alive) != missing || missing == 0 {
         return Err(input.bad("invalid chunk bitmap"));
     }
-    let outline = Outline { mask, earliest, priorities, begun_ms };
     let page = PageRef { number, len, rows: len, mask, ..PageRef::default() };
     let mut chunk = Chunk { len, last_delta, missing, outline, page, ..Chunk::default() };
     chunk.sums.alive = Sum { count: missing.into(), bytes };

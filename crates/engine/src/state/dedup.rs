@@ -7,6 +7,8 @@
 //! At [`DEDUP_KEYS_MAX`], the oldest part is dropped early, but only the queues with the most keys
 //! lose theirs. The other keys move to the end. The top 16 bits of a hash identify the queue that
 //! holds the key, and lookups ignore them.
+//!
+//! A later entry replaces an earlier one with its key, so an entry without a window frees the key.
 
 use crate::name::QueueId;
 use crate::record::UsedKey;
@@ -23,19 +25,28 @@ pub(crate) const PART_KEYS: usize = 1024;
 pub const DEDUP_KEYS_MAX: usize = 1 << 20;
 
 /// Keys that came one after another.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, smart_default::SmartDefault)]
 pub(crate) struct Part {
     pub(crate) keys: Arc<Vec<UsedKey>>,
     /// When the last of their windows is over.
     pub(crate) until_ms: u64,
     /// The committed page that has them; 0 if there is none.
     pub(crate) page: u64,
+    /// The lowest and the highest seq of its keys.
+    #[default((u64::MAX, 0))]
+    pub(crate) seqs: (u64, u64),
 }
 
 impl Part {
     pub(crate) fn new(keys: Vec<UsedKey>, page: u64) -> Self {
-        let until_ms = keys.iter().map(|key| key.until_ms).max().unwrap_or(0);
-        Self { keys: Arc::new(keys), until_ms, page }
+        let mut part = Self { page, ..Self::default() };
+        keys.iter().for_each(|key| part.cover(key));
+        Self { keys: Arc::new(keys), ..part }
+    }
+
+    fn cover(&mut self, key: &UsedKey) {
+        self.until_ms = self.until_ms.max(key.until_ms);
+        self.seqs = (self.seqs.0.min(key.seq), self.seqs.1.max(key.seq));
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -86,13 +97,22 @@ fn at(parts: &VecDeque<Part>, first: u64, place: u64) -> Option<&UsedKey> {
 impl UsedKeys {
     /// The first message with a key that still counts.
     pub(crate) fn find(&self, hash: u128, now_ms: u64) -> Option<u64> {
+        self.latest(hash).filter(|key| key.until_ms > now_ms).map(|key| key.seq)
+    }
+
+    fn latest(&self, hash: u128) -> Option<&UsedKey> {
         let Self { parts, first, places, .. } = self;
         let is_it = |place: &u64| {
             at(parts, *first, *place).is_some_and(|key| identity(key.hash) == identity(hash))
         };
-        let place = places.find(short(hash), is_it)?;
-        let key = at(parts, *first, *place)?;
-        (key.until_ms > now_ms).then_some(key.seq)
+        at(parts, *first, *places.find(short(hash), is_it)?)
+    }
+
+    /// Returns the key that a message has used, while that still counts.
+    pub(crate) fn of_message(&self, seq: u64, now_ms: u64) -> Option<u128> {
+        let parts = self.parts.iter().filter(|it| (it.seqs.0..=it.seqs.1).contains(&seq));
+        let key = parts.flat_map(|it| &*it.keys).find(|it| it.seq == seq)?;
+        (self.find(key.hash, now_ms) == Some(seq)).then_some(key.hash)
     }
 
     /// Remembers a key, and forgets what is over by then. Returns false if it is there already:
@@ -121,6 +141,9 @@ impl UsedKeys {
             && let Some(part) = self.forget_part()
         {
             for key in part.keys.iter().filter(|key| key.until_ms > now_ms) {
+                if self.latest(key.hash).is_some() {
+                    continue;
+                }
                 if is_large.contains(&holder(key)) {
                     self.forgotten += 1;
                 } else {
@@ -153,7 +176,7 @@ impl UsedKeys {
         let Some(last) = self.parts.back_mut() else { return };
         let place = self.first + (before + last.keys.len()) as u64;
         Arc::make_mut(&mut last.keys).push(key);
-        last.until_ms = last.until_ms.max(key.until_ms);
+        last.cover(&key);
         self.note(&key, place);
     }
 

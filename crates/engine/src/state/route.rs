@@ -66,6 +66,8 @@ pub struct Route {
     pub is_branched: bool,
     /// Whether it is a topic that nobody declared: a message that reaches nobody is refused.
     pub is_undeclared: bool,
+    /// Whether a durable queue has lost its binding to the topic since the start.
+    pub is_deserted: bool,
     /// Durable queues, as they stand in a record.
     pub durable: Arc<[u8]>,
     /// Transient queues.

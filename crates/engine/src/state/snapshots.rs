@@ -16,4 +16,8 @@ pub(crate) struct Snapshots {
     /// Bytes of the last root: the next one is about as long.
     pub(crate) root_bytes: usize,
     pub(crate) mode: PagingMode,
+    /// Whether `mode` may become extended for the sake of first seqs.
+    pub(crate) may_extend: bool,
+    /// The messages with lower seqs may lack their first seq.
+    pub(crate) unindexed_below: u64,
 }

@@ -42,6 +42,10 @@ pub(crate) struct VolatileState {
     pub(crate) leases: Leases,
     /// This run's lease for each one that a client has from an earlier leader.
     pub(crate) restored_leases: BTreeMap<crate::delivery::Lease, crate::delivery::Lease>,
+    /// The queue and the ordering key, or 0, of each open delivery whose message was canceled.
+    pub(crate) canceled: BTreeMap<Lease, (QueueId, u64)>,
+    /// The jobs that workers have reported since the last dispatch.
+    pub(crate) reported_jobs: BTreeSet<(SubscriptionId, u64)>,
     /// The sessions that wait for a suspect or hold one.
     pub(crate) isolating: Vec<crate::collections::slab::Key>,
     /// The sessions of workers that have not responded since a lease timed out.
@@ -88,6 +92,8 @@ pub(crate) struct VolatileState {
     pub(crate) pending: Pending,
     /// Exchanges whose last binding went and that go with it.
     pub(crate) unused_exchanges: BTreeSet<ExchangeId>,
+    /// The exchanges from which a durable queue has lost its binding since the start.
+    pub(crate) deserted: BTreeSet<ExchangeId>,
     /// What namespaces and users take up.
     pub(crate) usage: Usage,
     /// Deduplication keys that no record says anything of.

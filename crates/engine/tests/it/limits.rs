@@ -83,6 +83,7 @@ fn conditions() -> impl Strategy<Value = Conditions> {
     let special = (number(), number(), number(), 0..=PRIORITY_MAX).prop_map(
         |(deadline_ms, not_before_ms, key, priority)| Conditions {
             head_bytes: 0,
+            first_seq: 0,
             admitted_ms: 0,
             deadline_ms,
             not_before_ms,

@@ -39,7 +39,7 @@ const NAMESPACE_DEFAULT: &str = "/";
 const FEATURES: &str = concat!(
     "version:",
     env!("CARGO_PKG_VERSION"),
-    " features:idle_ms,fallback_delay,duplicates,declare,admin,keep,worker,output"
+    " features:idle_ms,fallback_delay,duplicates,declare,admin,keep,worker,output,details"
 );
 
 /// A connection that was let in, by its protocol.

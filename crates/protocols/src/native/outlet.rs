@@ -5,6 +5,7 @@ use crate::net::source::PeerPort;
 use crate::net::write_buffer::Sending;
 use crate::refusal::CLOSED_BY_ADMIN;
 use crate::subscriptions::{Subscription, Subscriptions};
+use courant::MessageId;
 use courant::{
     Alarm, Cause, Client, Flush, LiveFormat, LiveMessage, Message, Outlet, Refusal, Refused,
     SubscriptionNames, Tag,
@@ -40,6 +41,9 @@ pub(super) trait Encoder: Default + Send + Sync + 'static {
     fn live(&self, out: &mut Vec<u8>, to: &Subscription, key: &[u8], message: &LiveMessage<'_>);
 
     fn cancel(out: &mut Vec<u8>, subscription: &Subscription, reason: &str);
+
+    /// Tells a worker that its job was canceled, if the protocol has workers.
+    fn job_canceled(_out: &mut Vec<u8>, _subscription: &Subscription, _id: MessageId) {}
 
     /// Writes an error that is not about a command.
     fn error(out: &mut Vec<u8>, refused: &Refused);
@@ -104,6 +108,12 @@ impl<E: Encoder> Outlet for NativeOutlet<E> {
         self.last = None;
         if let Some(subscription) = self.subscriptions.end(tag) {
             E::cancel(&mut self.sending().out, &subscription, &cause.as_str().replace('-', "_"));
+        }
+    }
+
+    fn job_canceled(&mut self, tag: Tag, id: MessageId) {
+        if let Some(subscription) = self.subscriptions.get(tag) {
+            E::job_canceled(&mut self.sending().out, &subscription, id);
         }
     }
 

@@ -15,6 +15,6 @@ pub(crate) mod signals;
 pub(crate) mod tasks;
 #[cfg(test_hooks)]
 pub(crate) mod test_clock;
-mod test_mode;
+pub(crate) mod test_mode;
 pub(crate) mod tls_files;
 pub(crate) mod warnings;

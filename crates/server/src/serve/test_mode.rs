@@ -12,6 +12,17 @@ use crate::serve::backend::Backend;
 /// An empty file that marks a data directory which test mode has created.
 const MARK: &str = "test-mode";
 
+/// Fails for a directory from test mode, because a copy of it would pass for real data.
+pub(crate) fn reject_copy(data: &Path) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        !data.join(MARK).is_file(),
+        "{} is from a broker in test mode, whose clock can be ahead of the real one. To keep it, \
+         stop that broker and copy the directory",
+        data.display()
+    );
+    Ok(())
+}
+
 impl Config {
     /// Enters test mode, or else fails if the data directory is from a broker in test mode.
     pub(crate) fn choose_mode(&mut self, is_test_mode: bool) -> anyhow::Result<Option<TempDir>> {

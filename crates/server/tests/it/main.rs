@@ -36,6 +36,7 @@ mod concepts;
 mod config;
 mod connections;
 mod consuming;
+mod control;
 mod crowd;
 mod dashboard;
 mod dead_letters;

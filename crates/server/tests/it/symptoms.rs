@@ -104,3 +104,50 @@ fn an_mqtt_session_is_reported_if_it_overflows_or_hangs_but_not_if_it_waits() {
     let said = explain_after(&broker, "61m");
     assert!(said.starts_with(r#"The MQTT client "hung" holds 1 message"#), "{said}");
 }
+
+#[test]
+fn a_topic_is_reported_once_it_has_lost_its_durable_subscriber() {
+    let broker = start();
+    broker.done("declare topic orders");
+    publish(&broker, 20, "topic:orders");
+    assert!(explain_after(&broker, "20s").starts_with("No problems"));
+    broker.done("declare queue billing");
+    broker.done("bind topic:orders billing");
+    broker.done("delete queue:billing");
+    publish(&broker, 20, "topic:orders");
+    let said = explain_after(&broker, "20s");
+    assert!(said.starts_with("orders: 20 messages were dropped"), "{said}");
+}
+
+#[test]
+fn a_constant_deduplication_key_is_reported() {
+    let broker = start();
+    let mut client = broker.client();
+    client.lines("DECLARE queue:q\nSUB queue:q").unwrap();
+    for _ in 0..60 {
+        client.publish("queue:q dedup:undefined", b"job").unwrap();
+    }
+    let said = explain_after(&broker, "20s");
+    assert!(said.contains("q: 59 messages were dropped") && said.contains("own dedup"), "{said}");
+}
+
+#[test]
+fn a_retry_loop_through_a_delay_queue_is_reported() {
+    let broker = start();
+    broker.done("declare queue retry --message-ttl 30s --dead-letter queue:jobs");
+    broker.done("declare queue jobs --dead-letter queue:retry");
+    let mut worker = broker.client();
+    let id = worker.publish("queue:jobs", b"poison").unwrap();
+    worker.line("SUB queue:jobs").unwrap();
+    for round in 1..=12 {
+        for verb in ["REJECT", "ACK"] {
+            let handle = worker.message().unwrap().handle.unwrap();
+            worker.line(&format!("{verb} msg_id:{handle} confirm:synced")).unwrap();
+            if verb == "REJECT" {
+                worker.publish("queue:jobs", b"fine").unwrap();
+            }
+        }
+        let said = explain_after(&broker, "31s");
+        assert_eq!(said.contains(&format!("{id} is in a retry loop")), round == 12, "{said}");
+    }
+}

@@ -114,7 +114,8 @@ pub(super) fn scanned(store: &dyn Store) -> Result<Vec<(u16, u64, usize)>, Strin
         let expected = meta(lane, seq);
         let same = (frame.kind, frame.version, frame.critical, frame.term)
             == (expected.kind, expected.version, expected.critical, expected.term);
-        if !same || frame.head != head_of(lane, seq) || !frame.body.is_empty() {
+        let has_valid_body = frame.body.is_empty() || frame.body.len() == frame.body_len as usize;
+        if !same || frame.head != head_of(lane, seq) || !has_valid_body {
             breach = Some(format!("the scan returned an unexpected frame: {frame:?}"));
         }
         frames.push((lane, seq, frame.body_len as usize));

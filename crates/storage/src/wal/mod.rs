@@ -225,7 +225,8 @@ impl Wal {
             for placed in reader::frames(bytes, header) {
                 let FrameHeader { kind, lane, seq, .. } = placed.header;
                 let is_below = seq < origin(&origins, lane);
-                if kind::is_callers(kind) && !is_below && visit(placed.without_body()).is_break() {
+                let frame = Frame { body: placed.body, ..placed.without_body() };
+                if kind::is_callers(kind) && !is_below && visit(frame).is_break() {
                     flow = ControlFlow::Break(());
                     break;
                 }

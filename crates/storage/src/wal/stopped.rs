@@ -94,7 +94,7 @@ impl Store for Check {
             if !crate::kind::is_callers(kind) || is_below(lane, seq) {
                 return ControlFlow::Continue(());
             }
-            visit(Frame { body: &[], ..seen.frame })
+            visit(seen.frame)
         };
         let is_needed =
             |index: &SegmentIndex| index.spans().any(|(lane, _, last)| !is_below(lane, last));

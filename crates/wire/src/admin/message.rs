@@ -132,7 +132,58 @@ pub struct MessageStatus {
     /// Whether a memory or disk alarm is raised, which can keep the job from finishing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub alarm: bool,
+    /// The failed attempts whose consumers have sent details, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<Failure>,
+    /// The time of the publish, in Unix milliseconds, while the broker still has that record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub published: Option<u64>,
 }
+
+/// The character that separates a consumer's reason from the JSON object with its details.
+pub const DETAILS_SEPARATOR: char = '\u{1e}';
+/// The size limit of a stack trace.
+pub const STACK_BYTES_MAX: usize = 4096;
+
+/// The details of a failed attempt. A consumer sends `stack`, `host` and `duration_ms`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Failure {
+    /// The time in Unix milliseconds, if the broker remembers it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub time: Option<u64>,
+    /// The queue that contained the message.
+    #[serde(skip_serializing_if = "is_default")]
+    pub queue: String,
+    /// The start of the reason that the consumer gave.
+    #[serde(skip_serializing_if = "is_default")]
+    pub reason: String,
+    /// The error with its stack trace and its causes.
+    pub stack: String,
+    /// The name of the consumer's host.
+    pub host: String,
+    /// How long the handler ran.
+    #[serde(skip_serializing_if = "is_default")]
+    pub duration_ms: Option<u64>,
+}
+
+impl Failure {
+    /// Reads the details that a consumer has sent, and cuts them to their limits.
+    pub fn parse(details: &str) -> Option<Self> {
+        let Self { mut stack, mut host, duration_ms, .. } = serde_json::from_str(details).ok()?;
+        if stack.len() > STACK_BYTES_MAX {
+            stack.truncate(stack.floor_char_boundary(STACK_BYTES_MAX - '…'.len_utf8()));
+            stack.push('…');
+            stack.shrink_to_fit();
+        }
+        host = host[..host.floor_char_boundary(255)].to_owned();
+        Some(Self { stack, host, duration_ms, ..Self::default() })
+    }
+}
+
+/// The prefix with which a deduplication key stands for the ID of its message.
+pub const KEY_PREFIX: &str = "key:";
 
 impl MessageStatus {
     /// Returns true if a consumer may still handle the message.

@@ -23,8 +23,8 @@ mod user;
 pub use crate::ordered::Ordered;
 pub use answer::{Answer, Counts, Finding, Moved, NotMoved, Page, Redriven, RedrivenTo};
 pub use message::{
-    Find, FindBy, Found, FoundMessage, Message, MessageEvent, MessageStatus, RESULT_BYTES_MAX,
-    RESULTS_SUFFIX,
+    DETAILS_SEPARATOR, Failure, Find, FindBy, Found, FoundMessage, KEY_PREFIX, Message,
+    MessageEvent, MessageStatus, RESULT_BYTES_MAX, RESULTS_SUFFIX, STACK_BYTES_MAX,
 };
 pub use object::{
     Applied, Binding, Channel, Consumer, Exchange, Namespace, Policy, Queue, Rates, Rule, Schedule,

@@ -182,6 +182,23 @@ pub fn cancel(out: &mut Vec<u8>, sub: u32, reason: &str) {
     write(out, ReplyKind::Cancel.number(), [&sub.to_be_bytes(), reason.as_bytes()]);
 }
 
+/// The number of CANCELED. It has no [`ReplyKind`], because programs match all of those.
+pub const CANCELED: u8 = 0x8c;
+
+/// CANCELED: a job that a worker holds has been canceled.
+pub fn canceled(out: &mut Vec<u8>, sub: u32, id: crate::MessageId) {
+    write(out, CANCELED, [&sub.to_be_bytes(), &id.shard.to_be_bytes(), &id.seq.to_be_bytes()]);
+}
+
+/// Returns the subscription and the job of a complete frame, if it is a CANCELED.
+pub fn decode_canceled(frame: &[u8]) -> Option<(u32, crate::MessageId)> {
+    let [CANCELED, _, _, _, _, body @ ..] = frame else { return None };
+    let (sub, rest) = body.split_first_chunk()?;
+    let (shard, rest) = rest.split_first_chunk()?;
+    let (shard, seq) = (u16::from_be_bytes(*shard), u64::from_be_bytes(*rest.first_chunk()?));
+    Some((u32::from_be_bytes(*sub), crate::MessageId { shard, seq }))
+}
+
 /// A message that reached nobody.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Returned<'a> {

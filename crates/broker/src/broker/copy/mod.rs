@@ -11,6 +11,7 @@ use crate::limits::{CHUNK_BYTES_MAX, SHARD};
 use crate::log::recovery::{self, Replay, Replayed};
 use crate::log::skip::Skip;
 use crate::log::snapshot;
+use crate::stats::history::History;
 use courant_engine::Engine;
 use courant_storage::tables::{Tables, Waiting};
 use courant_storage::{OpenBatch, Store};
@@ -143,7 +144,8 @@ fn transfer(
         text(skip).map_err(writing)?.put(&mut open);
         let (batch, mut replay) = (open.seal(), Replay::new(SHARD, CHUNK_BYTES_MAX, replayed));
         for (_, frame) in batch.frames() {
-            text(replay.take(&mut engine, source.store(), &frame)).map_err(reading)?;
+            text(replay.take((&mut engine, &mut History::default()), source.store(), &frame))
+                .map_err(reading)?;
             target.push(&frame).map_err(writing)?;
         }
     }

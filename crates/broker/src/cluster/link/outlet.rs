@@ -10,7 +10,7 @@ use crate::delivery::outlet::{Flush, Message, Outlet, Tag};
 use crate::session::Session;
 use crate::shard::phase::Phase;
 use crate::stats::alarm::Alarm;
-use courant_engine::{Cause, Engine, Refusal, SessionId};
+use courant_engine::{Cause, Engine, MessageId, Refusal, SessionId};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -183,6 +183,13 @@ impl Outlet for LinkOutlet {
         put(&mut self.out, event::CANCELLED, |out| {
             out.extend_from_slice(&tag.to_le_bytes());
             out.extend(encode(&cause).unwrap_or_default());
+        });
+    }
+
+    fn job_canceled(&mut self, tag: Tag, id: MessageId) {
+        put(&mut self.out, event::JOB_CANCELED, |out| {
+            out.extend_from_slice(&tag.to_le_bytes());
+            out.extend_from_slice(&id.seq.to_le_bytes());
         });
     }
 

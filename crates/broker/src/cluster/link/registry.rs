@@ -109,6 +109,8 @@ registry! {
     crate::admin::follow::EndDelay<'_>,
     crate::admin::follow::Locate<'_>,
     crate::admin::handlers::router::Execute<'_>,
+    crate::admin::job_keys::FindKey<'_>,
+    crate::admin::job_keys::ReleaseKey,
     crate::admin::handlers::router::ListFields<'_>,
     crate::admin::handlers::router::ShowFields<'_>,
     crate::admin::lookups::CountQueue<'_>,

@@ -171,6 +171,7 @@ fn notify(outbox: &Outbox, shard: u16, kind: u8, mut fields: Fields<'_>) -> Opti
             outbox.complete(Part { shard, is_publish, id: fields.u64()? });
         }
         event::CANCELLED => outbox.cancel(fields.u32()?, decode(fields.0)?),
+        event::JOB_CANCELED => outbox.cancel_job(fields.u32()?, fields.u64()?),
         event::TAKEN_OVER => _ = outbox.close(Refusal::TakenOver),
         event::ALARM => {
             let index = usize::from(fields.u8()?).checked_sub(1);

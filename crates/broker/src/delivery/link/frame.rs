@@ -164,6 +164,8 @@ pub(crate) mod event {
     pub(crate) const MQTT_CLIENT: u8 = 16;
     /// The seq of a delivery, and the `Verdict` with which another session extends or snoozes it.
     pub(crate) const VERDICT: u8 = 17;
+    /// A tag, and the seq of a job that has been canceled.
+    pub(crate) const JOB_CANCELED: u8 = 18;
 }
 
 /// Appends a frame.

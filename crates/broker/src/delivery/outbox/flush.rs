@@ -46,7 +46,7 @@ impl Outbox {
             return all.iter().filter(|it| !is_link(it)).for_each(Self::flush);
         }
         // Several runs of live messages list each subscriber several times.
-        let mut seen = foldhash::HashSet::default();
+        let mut seen = foldhash::HashSet::with_capacity_and_hasher(all.len(), <_>::default());
         let distinct = all.iter().filter(|it| seen.insert(Arc::as_ptr(it))).cloned();
         let (links, others): (Vec<_>, Vec<_>) = distinct.partition(is_link);
         links.iter().for_each(Self::flush);

@@ -352,6 +352,11 @@ impl Outbox {
         self.mark();
     }
 
+    pub(crate) fn cancel_job(&self, tag: Tag, seq: u64) {
+        lock(&self.inbox).queue.items.push_back(Item::JobCanceled(tag, seq));
+        self.mark();
+    }
+
     /// Returns the error that ended the session, if any.
     pub fn refusal(&self) -> Option<Refusal> {
         lock(&self.inbox).failed

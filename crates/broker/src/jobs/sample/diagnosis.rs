@@ -18,6 +18,8 @@ const KNOWN_ACKS_MIN: u64 = 20;
 const WAIT_MS_MAX: u64 = 9_000;
 /// The number of returns that makes a loop.
 const LOOP_RETURNS_MIN: u64 = 10;
+/// The number of deaths that makes one. Applications retry that way, a limited number of times.
+const CIRCLES_MIN: u64 = 12;
 /// The number of ready or unacked messages that counts as large.
 const MANY: u64 = 100;
 
@@ -74,7 +76,8 @@ impl Row {
         let counts = &queue.counts;
         let has_consumers = counts.subscriptions > 0 || queue.is_polled;
         let is_waiting = queue.oldest.is_some() && trend.undelivered_ms() > WAIT_MS_MAX;
-        let is_meant_to_flow = !queue.is_paused && !queue.waits_by_design;
+        let is_between_visits = counts.subscriptions == 0 && self.expects_visit();
+        let is_meant_to_flow = !queue.is_paused && !queue.waits_by_design && !is_between_visits;
         let is_neglected = is_waiting && is_meant_to_flow;
         let failure = self.failure();
         // A loop can also be the reason why the consumers are gone.
@@ -126,7 +129,27 @@ impl Row {
         let minutes = (self.lately().ms / MINUTE_MS).clamp(10, 20);
         let is_shrinking = backlog(&self.queue) * 200 < self.trend.peak() * (200 - minutes);
         let is_old = self.wait_ms() >= (15 * MINUTE_MS).max(10 * self.trend.usual_ms);
-        self.is_passed_over() || is_old && !is_shrinking
+        self.is_passed_over() || self.is_only_postponed() || is_old && !is_shrinking
+    }
+
+    /// Returns true if consumers keep taking several messages, and finish none.
+    pub(crate) fn is_only_postponed(&self) -> bool {
+        let (counts, Outcomes { ms, delivered, acked, .. }) = (&self.queue.counts, self.lately());
+        let present = counts.ready + counts.delayed + counts.leased;
+        ms >= 10 * MINUTE_MS && acked == 0 && present >= 5 && delivered >= 3 * present
+    }
+
+    /// Returns true if one consumer finishes nothing, while others do.
+    pub(crate) fn has_hung_consumer(&self) -> bool {
+        let minutes = if self.queue.holder.is_some_and(|it| it.is_full) { 5 } else { 30 };
+        self.lately().acked >= KNOWN_ACKS_MIN
+            && self.trend.unfinished_ms() < self.trend.held_ms()
+            && self.trend.held_ms() >= (minutes * MINUTE_MS).max(10 * self.trend.usual_ms)
+    }
+
+    /// Returns the message that keeps coming back from the dead letters.
+    pub(crate) fn circling(&self) -> Option<Repeated> {
+        self.queue.failures.circling.filter(|it| it.returns >= CIRCLES_MIN)
     }
 
     /// Returns true if the oldest message stays where it is, while consumers finish later ones.
@@ -163,15 +186,15 @@ impl Row {
             it.returns >= LOOP_RETURNS_MIN
                 && (!is_failing || it.returns * 2 >= failed && timeouts * 2 <= failed)
         };
-        if queue.failures.repeated.is_some_and(is_loop) {
+        if queue.failures.repeated.is_some_and(is_loop) || self.circling().is_some() {
             Some(Trouble::Looping)
         } else if is_failing {
             Some(if timeouts * 2 > failed { Trouble::TimingOut } else { Trouble::Failing })
         } else {
             // A claim has no subscription, and ends with the lease that its consumer has chosen.
             let is_held = queue.counts.leased > 0 && queue.counts.subscriptions > 0;
-            (is_held && self.trend.unfinished_ms() >= self.patience_ms())
-                .then_some(Trouble::NotAcking)
+            let are_all_hung = is_held && self.trend.unfinished_ms() >= self.patience_ms();
+            (are_all_hung || self.has_hung_consumer()).then_some(Trouble::NotAcking)
         }
     }
 

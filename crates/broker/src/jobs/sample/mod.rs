@@ -109,7 +109,7 @@ pub(crate) struct Sample {
     pub(crate) time_ms: u64,
     /// In order of namespaces and names.
     pub(crate) rows: Vec<Row>,
-    /// The MQTT sessions that have unacked messages or have lost some, in the same order.
+    /// The MQTT sessions that have unacked messages or have lately lost some, in the same order.
     pub(crate) sessions: Vec<Row>,
     /// The rates of the whole broker, including live deliveries.
     pub(crate) rates: Rates,
@@ -247,12 +247,37 @@ impl Samples {
     }
 }
 
+/// The losses of the MQTT sessions that are not sampled, so that only new ones count.
+#[derive(Default)]
+struct QuietSessions {
+    last_round: HashMap<QueueId, u64>,
+    this_round: HashMap<QueueId, u64>,
+}
+
+impl QuietSessions {
+    /// Samples a session that has unacked messages or has lately lost some.
+    fn see(&mut self, mut queue: SampledQueue, before: &Sample, sample: &mut Sample) {
+        let (id, old) = (queue.id, self.last_round.get(&queue.id).copied().unwrap_or(0));
+        queue.failures.lost = queue.failures.lost.saturating_sub(old);
+        let row = before.continued(queue, sample.time_ms);
+        let is_active = row.queue.counts.leased + row.lately().discarded > 0;
+        let is_sampled = is_active && sample.sessions.len() < SESSIONS_MAX;
+        let known = old + if is_active { 0 } else { row.queue.failures.lost };
+        self.this_round.extend((known > 0).then_some((id, known)));
+        sample.sessions.extend(is_sampled.then_some(row));
+    }
+
+    fn end_round(&mut self) {
+        self.last_round = std::mem::take(&mut self.this_round);
+    }
+}
+
 /// The job that samples the queues.
 pub(crate) struct Sampler {
     shard: Arc<Shard>,
     samples: Arc<Samples>,
     rounds: u32,
-
+    sessions: QuietSessions,
     /// The first sequence number of this run.
     first_seq: u64,
 }
@@ -260,7 +285,7 @@ pub(crate) struct Sampler {
 impl Sampler {
     pub(crate) fn new(shard: Arc<Shard>, samples: Arc<Samples>) -> Self {
         let first_seq = shard.lock().engine.next_seq();
-        Self { shard, samples, rounds: 0, first_seq }
+        Self { shard, samples, rounds: 0, sessions: QuietSessions::default(), first_seq }
     }
 
     /// Goes through all queues once.
@@ -315,9 +340,8 @@ impl Sampler {
                     found.push(queue);
                 } else if queue.role == QueueRole::MqttSession
                     && queue.counts.leased + queue.failures.lost > 0
-                    && sample.sessions.len() < SESSIONS_MAX
                 {
-                    sample.sessions.push(before.continued(queue, sample.time_ms));
+                    self.sessions.see(queue, before, sample);
                 }
                 dead.extend(letters);
             });
@@ -346,6 +370,7 @@ impl Sampler {
                 }
             }
         }
+        self.sessions.end_round();
         dead
     }
 

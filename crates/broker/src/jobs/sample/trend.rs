@@ -20,6 +20,7 @@ pub(crate) struct Outcomes {
     pub(crate) failed: u64,
     pub(crate) timeouts: u64,
     pub(crate) discarded: u64,
+    pub(crate) delivered: u64,
     pub(crate) redelivered: u64,
 }
 
@@ -33,6 +34,7 @@ impl Outcomes {
             failed: queue.failures.attempts.saturating_sub(self.failed),
             timeouts: queue.failures.timeouts.saturating_sub(self.timeouts),
             discarded: queue.failures.lost.saturating_sub(self.discarded),
+            delivered: queue.totals.delivered.saturating_sub(self.delivered),
             redelivered: queue.failures.redelivered.saturating_sub(self.redelivered),
         }
     }
@@ -54,6 +56,37 @@ impl Window {
     }
 }
 
+/// The visits of consumers that connect now and then, such as a batch job.
+#[derive(Debug, Clone, Copy, Default)]
+struct Visits {
+    /// The first and the last time at which the latest visit was seen.
+    began_ms: u64,
+    seen_ms: u64,
+    /// The number of acks at which that visit has cleared the backlog that it found.
+    acks_needed: u64,
+    /// The pause before that visit, if the one before it was shorter and cleared the backlog.
+    pause_ms: u64,
+}
+
+impl Visits {
+    fn note(&mut self, (before, queue): (&SampledQueue, &SampledQueue), now_ms: u64) {
+        if queue.counts.subscriptions == 0 && before.totals.delivered == queue.totals.delivered {
+            return;
+        }
+        let pause_ms = now_ms.saturating_sub(self.seen_ms);
+        if pause_ms >= RECENT_MS {
+            let was_visit = self.seen_ms > 0 && self.is_complete(before, pause_ms);
+            self.pause_ms = if was_visit { pause_ms } else { 0 };
+            (self.began_ms, self.acks_needed) = (now_ms, before.totals.acked + before.counts.ready);
+        }
+        self.seen_ms = now_ms;
+    }
+
+    fn is_complete(&self, queue: &SampledQueue, pause_ms: u64) -> bool {
+        self.seen_ms - self.began_ms < pause_ms && queue.totals.acked >= self.acks_needed
+    }
+}
+
 /// The recent past of a queue. Its times have the precision of the sampler's rounds.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Trend {
@@ -66,6 +99,9 @@ pub(crate) struct Trend {
     finished_ms: u64,
     /// The last time at which another message became the oldest waiting one.
     advanced_ms: u64,
+    /// The last time at which the consumer with the oldest unacked message changed, or finished one.
+    held_ms: u64,
+    visits: Visits,
     /// The last time at which no message was waiting, or the queue was paused.
     waiting_since_ms: u64,
     /// The longest of the recent waits for an ack, which stands for the duration of a job.
@@ -96,6 +132,7 @@ impl Trend {
             flowed_ms: now_ms,
             finished_ms: now_ms,
             advanced_ms: now_ms,
+            held_ms: now_ms,
             lows: [backlog; 4],
             low_since_ms: now_ms,
             peaks: [backlog; 2],
@@ -124,6 +161,10 @@ impl Trend {
         if before.counts.leased == 0 || ended(before) != ended(queue) {
             self.finished_ms = now_ms;
         }
+        if queue.holder.is_none() || before.holder != queue.holder {
+            self.held_ms = now_ms;
+        }
+        self.visits.note((before, queue), now_ms);
         if before.oldest != queue.oldest || queue.is_paused {
             self.advanced_ms = now_ms;
         }
@@ -162,6 +203,11 @@ impl Trend {
         self.since(self.finished_ms)
     }
 
+    /// Returns for how long one of several consumers has finished nothing.
+    pub(crate) fn held_ms(&self) -> u64 {
+        self.since(self.held_ms)
+    }
+
     /// Returns for how long the same message has been the oldest waiting one.
     pub(crate) fn unadvanced_ms(&self) -> u64 {
         self.since(self.advanced_ms)
@@ -183,6 +229,13 @@ pub(super) fn backlog(queue: &SampledQueue) -> u64 {
 }
 
 impl Row {
+    /// Returns true while a consumer that connects now and then is not overdue.
+    pub(super) fn expects_visit(&self) -> bool {
+        let visits = &self.trend.visits;
+        visits.is_complete(&self.queue, visits.pause_ms)
+            && self.trend.since(visits.seen_ms) * 2 < visits.pause_ms * 3
+    }
+
     /// Returns the outcomes of the last 30 to 60 seconds.
     pub(crate) fn recent(&self) -> Outcomes {
         self.trend.recent.0[0].until(&self.queue, self.trend.now_ms)

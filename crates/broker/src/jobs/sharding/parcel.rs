@@ -84,7 +84,16 @@ impl Parcel {
     ) -> Self {
         let (name, publisher) = ((&b""[..], &b""[..]), &b""[..]);
         Self::of(
-            &Moved { to, name, publisher, first: None, is_transient, properties, payload },
+            &Moved {
+                to,
+                name,
+                publisher,
+                first: None,
+                details: "",
+                is_transient,
+                properties,
+                payload,
+            },
             key,
         )
     }
@@ -174,7 +183,8 @@ impl Forwarded {
     ) -> Result<T, Refusal> {
         let Envelope { exchange, key, publisher, properties, payload, is_transient, .. } =
             envelope::decode(&self.parcel.body).ok_or(Refusal::BodyUnreadable)?;
-        let first = envelope::stored_first_id(properties);
+        let (first, details) =
+            (envelope::stored_first_id(properties), envelope::stored_details(properties));
         let (mut own, mut seen) = (Vec::new(), Vec::new());
         let properties = &envelope::decode_properties(properties, &mut own);
         let headers = self.headers.as_ref().and_then(|bytes| envelope::decode(bytes));
@@ -185,7 +195,7 @@ impl Forwarded {
         let (more_keys, plan) = (&self.more_keys(), self.parcel.plan.as_ref());
         let how = Forwarding { barred: &barred, more_keys, headers, skips_full, is_routed, plan };
         let (to, name) = (self.parcel.to.destination(), (exchange, key));
-        put(&Moved { to, name, publisher, first, is_transient, properties, payload }, how)
+        put(&Moved { to, name, publisher, first, details, is_transient, properties, payload }, how)
     }
 }
 

@@ -75,6 +75,8 @@ record_types! {
 
 /// A part of a snapshot's root, in the state lane. The engine defines the types of pages.
 pub(crate) const SNAPSHOT_ROOT: u8 = 0x32;
+/// The history of messages, which follows a root.
+pub(crate) const SNAPSHOT_HISTORY: u8 = 0x36;
 
 /// The version of every record type above, except for those in [`newest_version`].
 pub(crate) const VERSION: u8 = 1;

@@ -73,7 +73,7 @@ pub(crate) fn put_messages<'a>(
             let first = first_id.map(|id| FirstId { id, checksum: 0, was_dead_lettered: false });
             let converted = offset.convert(message.properties);
             let properties = converted.as_ref().unwrap_or(message.properties);
-            envelope::encode_with_id(out, (b"", b""), b"", first, properties);
+            envelope::encode_with_id(out, (b"", b""), b"", (first, ""), properties);
             out.extend_from_slice(message.payload);
         });
     }

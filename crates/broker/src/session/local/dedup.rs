@@ -6,7 +6,7 @@ use super::route_cache::RouteKey;
 use crate::shard::Shard;
 use crate::shard::state::State;
 use courant_engine::exchange::ALL_TOPICS;
-use courant_engine::{Engine, ExchangeId, MessageId, Properties, Record, Route, UsedKey};
+use courant_engine::{Engine, ExchangeId, MessageId, Properties, QueueId, Record, Route, UsedKey};
 use courant_storage::OpenBatch;
 use sha2::{Digest, Sha256};
 
@@ -83,12 +83,21 @@ fn used_key(
         // The exchange is on another shard, so no ID tells its namespace.
         hasher.update(engine.namespace_of(route.queues().next()?));
     }
+    let hash = engine.charge_key(finish(hasher, name, key), route);
+    Some(UsedKey { hash, seq: 0, until_ms: now_ms.saturating_add(window_ms) })
+}
+
+/// Returns the hash of a key that is published directly to a queue.
+pub(crate) fn hash_in_queue(queue: QueueId, key: &str) -> u128 {
+    let ids = [ExchangeId::DEFAULT.0, queue.0].map(u32::to_le_bytes);
+    finish(Sha256::new_with_prefix(ids.as_flattened()), b"", key.as_bytes())
+}
+
+fn finish(mut hasher: Sha256, name: &[u8], key: &[u8]) -> u128 {
     hasher.update(name.len().to_le_bytes());
     hasher.update(name);
     hasher.update(key);
-    let digest = hasher.finalize();
-    let hash = engine.charge_key(u128::from_le_bytes(*digest.first_chunk()?), route);
-    Some(UsedKey { hash, seq: 0, until_ms: now_ms.saturating_add(window_ms) })
+    hasher.finalize().first_chunk().map_or(0, |it| u128::from_le_bytes(*it))
 }
 
 /// Records the first use of a key, and writes it to the WAL if the message is there too.

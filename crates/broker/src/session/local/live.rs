@@ -83,7 +83,10 @@ impl ShardSession {
                 }
                 if known.route.as_ref().is_ok_and(|route| route.is_undeclared) {
                     outcomes.iter_mut().for_each(refuse_unheard);
-                } else if !is_kept && known.is_exchange() && known.share == Share::Whole {
+                } else if !is_kept
+                    && (known.is_exchange() || known.route.as_ref().is_ok_and(|it| it.is_deserted))
+                    && known.share == Share::Whole
+                {
                     let count =
                         outcomes.iter().flatten().filter(|it| it.is_unroutable).count() as u64;
                     if count > 0 {

@@ -92,6 +92,7 @@ impl ShardSession {
             push_transient(shard, &mut admission.transient, seq, write_body);
             let within_share = is_scarce.then(|| state.skip_full_clients(shard, route));
             let targets = within_share.as_deref().unwrap_or(&route.transient);
+            conditions.first_seq = envelope::first_seq(envelope);
             let copies = state.engine.place(seq, size, conditions, targets);
             admission.transient.copies += u64::from(copies);
         }
@@ -150,7 +151,7 @@ fn envelope_of_copy<'a>(routed: Routed<'_>, id: MessageId, buffer: &'a mut Vec<u
     let first = original.map(|it| Envelope { payload, ..it }.first_id(id.shard, id.seq));
     let name = (text.exchange(), text.key());
     buffer.clear();
-    envelope::encode_with_id(buffer, name, text.publisher(), first, properties);
+    envelope::encode_with_id(buffer, name, text.publisher(), (first, ""), properties);
     buffer
 }
 

@@ -5,6 +5,7 @@
 
 mod as_written;
 mod definitions;
+mod history;
 mod homes;
 mod listeners;
 mod memory;
@@ -35,7 +36,8 @@ const BULK: usize = 4_200;
 const LEFT: usize = 10;
 
 /// What is in some fixture, beside every kind: a kind with a field, or with a field of this value.
-const FACTS: [&str; 45] = [
+const FACTS: [&str; 46] = [
+    "snapshot-history",
     "snapshot-page-extended",
     "defined users-and-roles",
     "defined owns",
@@ -310,6 +312,7 @@ async fn written() -> BTreeMap<String, Vec<u8>> {
     drop((owner, broker));
     let options = Options { chunk_bytes_max: 1 << 10, ..options() };
     let broker = tokio::task::block_in_place(|| Broker::open_disk(disk.mount(), options)).unwrap();
+    history::write(&broker).await;
     waiting::write(&broker).await;
     assert!(tokio::task::block_in_place(|| keep_up(&broker)));
     broker.close().await.unwrap();
@@ -414,6 +417,9 @@ async fn check(files: BTreeMap<String, Vec<u8>>) -> BTreeSet<String> {
     }
     if facts.contains("snapshot-page-extended") {
         waiting::check(&broker).await;
+    }
+    if facts.contains("snapshot-history") {
+        history::check(&broker).await;
     }
     if facts.contains("rewound") {
         memory::check(&broker, "early").await;

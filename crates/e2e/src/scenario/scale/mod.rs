@@ -85,7 +85,7 @@ pub fn run(plan: &Plan, folder: &Path, progress: &ProgressBar) -> Result<Figures
 }
 
 /// Processor time that a process has used so far, all threads that live.
-fn cpu(pid: u32) -> Result<Duration> {
+pub(super) fn cpu(pid: u32) -> Result<Duration> {
     let mut nanoseconds = 0;
     for task in std::fs::read_dir(format!("/proc/{pid}/task"))? {
         let path = task?.path().join("schedstat");

@@ -30,6 +30,7 @@ pub(crate) struct Rare {
     pub(crate) keys: Vec<u64>,
     /// The arrival times, in queues that retain messages.
     pub(crate) times: Vec<u64>,
+    pub(crate) first_seqs: Vec<u64>,
     pub(crate) priorities: Vec<u8>,
 }
 
@@ -40,7 +41,8 @@ impl Rare {
     pub(crate) const KEYS: u8 = 4;
     pub(crate) const PRIORITIES: u8 = 8;
     pub(crate) const TIMES: u8 = 16;
-    pub(crate) const ALL: u8 = 31;
+    pub(crate) const FIRST_SEQS: u8 = 32;
+    pub(crate) const ALL: u8 = 63;
 
     /// Returns the mask of the columns that are present.
     pub(crate) fn mask(&self) -> u8 {
@@ -50,6 +52,7 @@ impl Rare {
             | has(self.keys.is_empty(), Self::KEYS)
             | has(self.priorities.is_empty(), Self::PRIORITIES)
             | has(self.times.is_empty(), Self::TIMES)
+            | has(self.first_seqs.is_empty(), Self::FIRST_SEQS)
     }
 
     /// Returns the bytes that the columns of a mask take for one row.
@@ -66,6 +69,7 @@ impl Rare {
         push(&mut self.keys, len, key, 0);
         push(&mut self.priorities, len, priority, 0);
         push(&mut self.times, len, admitted_ms, 0);
+        push(&mut self.first_seqs, len, conditions.first_seq, 0);
     }
 
     #[inline]
@@ -77,6 +81,7 @@ impl Rare {
             key: self.keys.get(row).copied().unwrap_or(0),
             priority: self.priorities.get(row).copied().unwrap_or(0),
             head_bytes: 0,
+            first_seq: self.first_seqs.get(row).copied().unwrap_or(0),
         }
     }
 }
@@ -113,7 +118,8 @@ impl Columns {
 
     #[cold]
     fn push_rare(&mut self, conditions: Conditions) {
-        if self.rare.is_some() || !conditions.is_plain() || conditions.admitted_ms > 0 {
+        let has_any = !conditions.is_plain() || conditions.admitted_ms | conditions.first_seq != 0;
+        if self.rare.is_some() || has_any {
             self.rare.get_or_insert_default().push(self.rows.len(), &conditions);
         }
     }
@@ -138,8 +144,9 @@ impl Columns {
         self.rows.shrink_to_fit();
         self.indexes.shrink_to_fit();
         if let Some(rare) = &mut self.rare {
-            let Rare { deadlines, not_befores, keys, times, priorities } = &mut **rare;
-            [deadlines, not_befores, keys, times].into_iter().for_each(Vec::shrink_to_fit);
+            let Rare { deadlines, not_befores, keys, times, first_seqs, priorities } = &mut **rare;
+            let wide = [deadlines, not_befores, keys, times, first_seqs];
+            wide.into_iter().for_each(Vec::shrink_to_fit);
             priorities.shrink_to_fit();
         }
     }
@@ -175,7 +182,8 @@ impl Columns {
 
     pub(crate) fn heap_bytes(&self) -> usize {
         let rare = self.rare.as_deref().map_or(0, |rare| {
-            let wide = [&rare.deadlines, &rare.not_befores, &rare.keys, &rare.times];
+            let wide =
+                [&rare.deadlines, &rare.not_befores, &rare.keys, &rare.times, &rare.first_seqs];
             let values: usize = wide.iter().map(|column| column.capacity()).sum();
             size_of::<Rare>() + values * 8 + rare.priorities.capacity()
         });
@@ -190,7 +198,10 @@ impl Columns {
         }
         let begun_ms = rare.times.first().copied().unwrap_or(0);
         let earliest = rare.deadlines.iter().copied().min().unwrap_or(NEVER);
-        Outline { mask: rare.mask(), earliest, priorities, begun_ms }
+        let mut outline =
+            Outline { mask: rare.mask(), earliest, priorities, begun_ms, ..Outline::default() };
+        rare.first_seqs.iter().for_each(|seq| outline.note_first_seq(*seq));
+        outline
     }
 }
 
@@ -204,4 +215,15 @@ pub(crate) struct Outline {
     pub(crate) priorities: Priorities,
     /// The arrival time of the first entry, or 0 if it is not known.
     pub(crate) begun_ms: u64,
+    /// The lowest and the highest first seq. The range is empty if no entry has one.
+    #[default((u64::MAX, 0))]
+    pub(crate) first_seqs: (u64, u64),
+}
+
+impl Outline {
+    pub(crate) fn note_first_seq(&mut self, seq: u64) {
+        if seq != 0 {
+            self.first_seqs = (self.first_seqs.0.min(seq), self.first_seqs.1.max(seq));
+        }
+    }
 }

@@ -178,6 +178,7 @@ impl Chunk {
             let outline = &mut self.outline;
             outline.earliest = outline.earliest.min(conditions.deadline_ms);
             outline.priorities.insert(conditions.priority);
+            outline.note_first_seq(conditions.first_seq);
             if index == 0 {
                 outline.begun_ms = conditions.admitted_ms;
             }

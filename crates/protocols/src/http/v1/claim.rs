@@ -156,7 +156,9 @@ pub(crate) async fn claim_some(
     let wanted = Wanted { wait, count, lease_ms: how.lease.map(Time::ms) };
     let claimed = claim(&caller, &queue, wanted).await?;
     let write_one = |out: &mut _, message: &Message<'_>| received(message, |it| write(out, &it));
-    Ok(list("{\"messages\":[", &claimed, "]}", write_one))
+    let mut response = list("{\"messages\":[", &claimed, "]}", write_one);
+    response.headers_mut().insert("courant-features", HeaderValue::from_static("details"));
+    Ok(response)
 }
 
 /// The messages to ack, nack, reject, snooze or extend, by the IDs that the claim returned.

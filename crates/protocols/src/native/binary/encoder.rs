@@ -59,6 +59,11 @@ impl Encoder for Frames {
         reply::cancel(out, number_of(subscription), reason);
     }
 
+    fn job_canceled(out: &mut Vec<u8>, subscription: &Subscription, id: courant::MessageId) {
+        let id = courant_wire::MessageId { shard: id.shard, seq: id.seq };
+        reply::canceled(out, number_of(subscription), id);
+    }
+
     fn error(out: &mut Vec<u8>, refused: &Refused) {
         reply::refused(out, &error_frame(refused, 0));
     }

@@ -17,7 +17,8 @@ async fn connect(listening: &Listening, json: &str) -> Client {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_client_that_uses_a_new_field_gets_the_features() {
     let (_broker, listening) = open().await;
-    let features = "features:idle_ms,fallback_delay,duplicates,declare,admin,keep,worker,output";
+    let features =
+        "features:idle_ms,fallback_delay,duplicates,declare,admin,keep,worker,output,details";
     let features = format!("OK 1 0 version:{} {features}", env!("CARGO_PKG_VERSION"));
     for (json, expected) in [("{}", "OK 1 0 "), (r#"{"declare":false}"#, &features)] {
         let mut client = Client::raw(&listening).await;

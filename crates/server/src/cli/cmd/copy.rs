@@ -74,6 +74,9 @@ impl CopyStore {
         if let Location::Directory(path) = &target {
             reject_sqlite_file(path)?;
         }
+        if let Location::Directory(path) = &source {
+            crate::serve::test_mode::reject_copy(path)?;
+        }
         descriptors::raise_limit();
         let (started, progress) = (Instant::now(), Progress::new());
         let copy = if self.restored { copy_restored } else { copy };

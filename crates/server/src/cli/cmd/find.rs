@@ -89,8 +89,8 @@ impl Find {
 
 #[derive(Debug, Args)]
 pub(crate) struct ById {
-    /// IDs that the publishers got, or current IDs
-    #[arg(value_name = "MSG_ID", required = true, value_parser = parse_id)]
+    /// IDs that the publishers got, current IDs, or deduplication keys as `key:KEY`
+    #[arg(value_name = "MSG_ID", required = true, value_parser = parse_id_or_key)]
     ids: Vec<String>,
 
     #[command(flatten)]
@@ -111,7 +111,9 @@ impl ById {
                 print_verbatim(&format!("{}\n", serde_json::json!(it)))?;
                 continue;
             }
-            let mut parts = vec![pairs([(&*name, it.state), ("History since", time(it.since))])];
+            let published = it.published.map(|ms| ("Published", time(ms)));
+            let head = [(&*name, it.state)].into_iter().chain(published);
+            let mut parts = vec![pairs(head.chain([("History since", time(it.since))]))];
             if !it.copies.is_empty() {
                 parts.push(message_table().text(it.copies.iter().map(message_row)));
             }
@@ -123,6 +125,7 @@ impl ById {
                 });
                 parts.push(Table::new(titles.map(|it| (it, Align::Left))).text(rows));
             }
+            parts.extend(it.failures.last().map(failure_text));
             print(&parts.join("\n"))?;
         }
         Ok(())
@@ -146,6 +149,21 @@ impl ById {
         anyhow::ensure!(ids.is_empty(), "{cause}. To see why, run `courant status {ids}`");
         Ok(())
     }
+}
+
+fn parse_id_or_key(text: &str) -> Result<String, String> {
+    if text.starts_with(model::KEY_PREFIX) {
+        return Ok(text.to_owned());
+    }
+    parse_id(text)
+}
+
+fn failure_text(it: &model::Failure) -> String {
+    let host = if it.host.is_empty() { String::new() } else { format!(" on {}", it.host) };
+    let duration = it.duration_ms.map_or_default(|ms| format!(" after {ms} ms"));
+    let stack: Vec<_> =
+        it.stack.lines().map(|it| format!("  {}\n", it.replace('\t', "    "))).collect();
+    format!("Last failure{host}{duration}:\n{}", stack.concat())
 }
 
 fn message_table() -> Table {

@@ -90,6 +90,7 @@ impl Backup {
         let (data, config) = (self.data(&sources)?, sources.file());
         descriptors::raise_limit();
         shards::reject_part(&data)?;
+        crate::serve::test_mode::reject_copy(&data)?;
         if crate::drill::is_drill(&data) {
             bail!(
                 "cannot back up {}: it is a drill, and a restore would take its data for \
