@@ -35,6 +35,11 @@ export class Queue<T = unknown> {
     return this.#options;
   }
 
+  /** @internal */
+  get client(): Client {
+    return this.#client;
+  }
+
   /** Creates the queue, or verifies the given settings. An operator's change stays. */
   async declare(settings?: QueueSettings): Promise<this> {
     await this.#client.declare(this.destination, settings);

@@ -56,6 +56,8 @@ export class TestBroker implements AsyncDisposable {
   readonly #options: BrokerOptions;
   readonly #clients: Client[] = [];
   #process: ChildProcess | undefined;
+  /** Resolves when the process that was killed last has released its data and ports. */
+  #killed: Promise<unknown> | undefined;
   #helperClient: Client | undefined;
   #native = "127.0.0.1:0";
   #http = "127.0.0.1:0";
@@ -96,7 +98,8 @@ export class TestBroker implements AsyncDisposable {
     queue: `queue:${string}` | Queue<T>,
     options: JobsOptions<T> = {},
   ): Promise<QueuedJob<T>[]> {
-    return listJobs(await this.#clientFor(options), queue, options);
+    const { client = typeof queue === "string" ? undefined : queue.client } = options;
+    return listJobs(await this.#clientFor({ client }), queue, options);
   }
 
   /**
@@ -146,7 +149,8 @@ export class TestBroker implements AsyncDisposable {
   async kill(): Promise<void> {
     const child = this.#process;
     this.#process = undefined;
-    if (child?.pid !== undefined && child.kill("SIGKILL")) await once(child, "exit");
+    if (child?.pid !== undefined && child.kill("SIGKILL")) this.#killed = once(child, "exit");
+    await this.#killed;
   }
 
   /** Kills the broker if it is running, and starts it with the same data and ports. */

@@ -105,6 +105,11 @@ test("call throws the handler's own error", limit, async () => {
   assert.deepEqual(await queueNames("test-"), []);
 });
 
+test("call fails if the broker rejects the ack", limit, async () => {
+  const cancels = (job: Job) => app.cancel(job.id);
+  await assert.rejects(broker.call(cancels, ""), { name: "LeaseLostError" });
+});
+
 test("call supports middleware, transactions and unawaited publishes", limit, async () => {
   const announces: Middleware = (job, next) => {
     void job.publish("queue:output", "first");
@@ -126,6 +131,7 @@ test("the helpers use the codecs of a given client", limit, async () => {
   const client = await broker.connect({ codecs: [codec] });
   await client.publish("queue:custom", 0, { codec });
   assert.equal((await broker.jobs("queue:custom", { client }))[0]?.data, 7);
+  assert.equal((await broker.jobs(client.queue("custom")))[0]?.data, 7);
   const handler = ({ data }: Job) => assert.equal(data, 7);
   assert.equal(await broker.runAll({ "queue:custom": handler }, { client }), 1);
 });
@@ -181,6 +187,8 @@ test("runAll skips a paused queue, and rejects invalid arguments", limit, async 
   await app.publish("queue:paused", "");
   const handlers = { "queue:paused": throwing(broken) };
   assert.equal(await broker.runAll(handlers), 0);
+  const aborted = { handler() {}, signal: AbortSignal.abort(broken) };
+  await assert.rejects(broker.runAll({ "queue:paused": aborted }), isBroken);
   for (const options of [{ maxJobs: 0 }, { subscriber: "a" }, { lesae: 1 }]) {
     await assert.rejects(broker.runAll(handlers, options), ConfigError);
   }
@@ -192,13 +200,11 @@ test("runAll skips a paused queue, and rejects invalid arguments", limit, async 
 test("runAll fails if the broker ends during a job, and works after a restart", limit, async () => {
   await using own = await startBroker();
   await own.call((job) => job.publish("queue:q", ""), "");
-  let killed: Promise<void> | undefined;
   const kills = () => {
-    killed = own.kill();
+    void own.kill();
     return new Promise(() => {});
   };
   await assert.rejects(own.runAll({ "queue:q": kills }), ConnectionError);
-  await killed;
   await own.restart();
   assert.equal((await own.jobs("queue:q")).length, 1);
 });

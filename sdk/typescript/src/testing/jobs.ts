@@ -13,7 +13,7 @@ import { Writer } from "../wire/bytes.js";
 import type { Properties } from "../wire/properties.js";
 
 export interface JobsOptions<T = unknown> extends QueueOptions<T> {
-  /** The client whose login, namespace and codecs apply. The default is a plain client. */
+  /** The client whose login, namespace and codecs apply: by default a handle's, or a plain one. */
   client?: Client | undefined;
 }
 

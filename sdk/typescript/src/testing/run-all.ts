@@ -29,7 +29,8 @@ export async function runAll(
   toCount("maxJobs", maxJobs, 1);
   const routes = Object.entries(handlers).map(([queue, entry]) => {
     const { handler, ...own } = typeof entry === "function" ? { handler: entry } : { ...entry };
-    return toRoute(client, queue as Destination, handler, { ...shared, ...own });
+    const options = { ...shared, ...own };
+    return { ...toRoute(client, queue as Destination, handler, options), signal: options.signal };
   });
   const stepper = await Stepper.open(client);
   let count = 0;
@@ -38,6 +39,7 @@ export async function runAll(
       before = count;
       for (const route of routes) {
         shared.signal?.throwIfAborted();
+        route.signal?.throwIfAborted();
         const lease = await stepper.fetch(route);
         if (!lease) continue;
         if (count === maxJobs) {

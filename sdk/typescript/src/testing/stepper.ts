@@ -11,7 +11,13 @@ import { extend, GIVE_BACK, Lease } from "../consume/leases.js";
 import type { Origin } from "../consume/origin.js";
 import { Runner, type RunnerOptions, Undecodable } from "../consume/runner.js";
 import { toRunnerOptions, type WorkerOptions } from "../consume/worker.js";
-import { BrokerError, ConfigError, TimeoutError } from "../errors.js";
+import {
+  BrokerError,
+  ConfigError,
+  ConnectionError,
+  LeaseLostError,
+  TimeoutError,
+} from "../errors.js";
 import type { Connection } from "../net/connection.js";
 import { Link } from "../net/link.js";
 import { after, Deferred } from "../time.js";
@@ -60,6 +66,10 @@ export class Stepper {
   readonly #link: Link;
   readonly #connection: Connection;
   readonly #fetched: Delivery[] = [];
+  /** The routes whose last fetch had a job. Their queues exist, so a fetch needs no check. */
+  readonly #busy = new Set<Route>();
+  /** The broker's error for the outcome of the current job. */
+  #rejection: Error | undefined;
   /** Fails the running job when the connection is lost. */
   #onDown: ((cause: Error) => void) | undefined;
 
@@ -71,6 +81,7 @@ export class Stepper {
       up() {},
       reply: (reply) => {
         if (reply.type === "deliver") this.#fetched.push(...reply.deliveries);
+        if (reply.type === "refused") this.#rejection = reply.error;
       },
       down: (cause) => this.#onDown?.(cause),
       end() {},
@@ -89,14 +100,26 @@ export class Stepper {
   }
 
   /** Takes a ready job. Returns undefined if the queue has none, is paused or does not exist. */
-  async fetch({ origin }: Route): Promise<Lease | undefined> {
-    const { target } = origin;
+  async fetch(route: Route): Promise<Lease | undefined> {
+    const lease =
+      (this.#busy.delete(route) && (await this.#get(route))) || (await this.#find(route));
+    if (lease) this.#busy.add(route);
+    return lease;
+  }
+
+  async #get({ origin }: Route): Promise<Lease | undefined> {
+    await this.#connection.call((out, req) => get(out, req, origin.target)).catch(ignoreEmpty);
+    const delivery = this.#fetched.shift();
+    return delivery && new Lease(delivery, 0, origin, this.#connection, monotonicMs());
+  }
+
+  async #find(route: Route): Promise<Lease | undefined> {
+    const { target } = route.origin;
     const { timeout } = this.#link.context;
     const deadline = monotonicMs() + timeout;
     while (await this.#mayDeliver(target.destination)) {
-      await this.#connection.call((out, req) => get(out, req, target)).catch(ignoreEmpty);
-      const delivery = this.#fetched.shift();
-      if (delivery) return new Lease(delivery, 0, origin, this.#connection, monotonicMs());
+      const lease = await this.#get(route);
+      if (lease) return lease;
       // The count includes blocked jobs, but the broker may also be loading a long queue from disk.
       if (!(await listsReady(this.#client, target.destination))) break;
       if (monotonicMs() >= deadline) {
@@ -113,7 +136,8 @@ export class Stepper {
   /** Runs a job, and waits until the broker has applied its outcome. Throws if the job fails. */
   async run(lease: Lease, { options }: Route): Promise<Ending> {
     // A fetched message has the queue's visibility timeout instead of the worker's lease.
-    await extend([lease], options.lease, () => {});
+    void extend([lease], options.lease, () => {});
+    this.#rejection = undefined;
     const ended = new Deferred<{ job: Job; thrown: { error: unknown } | undefined }>();
     const onEnd: RunnerOptions<unknown>["onEnd"] = (job, thrown) => {
       ended.resolve({ job, thrown: lease.isCancelled ? { error: job.signal.reason } : thrown });
@@ -128,11 +152,10 @@ export class Stepper {
     else runner.run(lease);
     const { job, thrown } = await ended.promise.finally(() => runner.close());
     await this.#awaitOutcome(lease);
-    if (thrown) {
-      await this.#awaitMove(job);
-      return { job, thrown: toVerdict(thrown.error) };
-    }
-    if (!lease.isInDoubt || lease.isCommitted) return { job, thrown: undefined };
+    if (thrown && !(thrown.error instanceof Snooze)) await this.#awaitMove(job);
+    const verdict = thrown && toVerdict(thrown.error);
+    this.#checkApplied(job);
+    if (verdict || !lease.isInDoubt || lease.isCommitted) return { job, thrown: verdict };
     const text = `job ${job.id} was not acked, because the broker did not confirm its transaction`;
     throw new TimeoutError(text, { outcomeUnknown: true });
   }
@@ -146,6 +169,18 @@ export class Stepper {
   /** An outcome has no reply. Extending the ended lease has no effect, but has a later reply. */
   #awaitOutcome(lease: Lease): Promise<void> {
     return extend([lease], 0, () => {});
+  }
+
+  /** Throws unless the broker has applied the outcome of a job. */
+  #checkApplied({ id, lease }: Job): void {
+    if (lease.isCommitted) return;
+    if (!this.#connection.isOpen)
+      throw this.#link.problem ?? new ConnectionError("lost the connection");
+    if (!this.#rejection) return;
+    const text =
+      `the broker rejected the outcome of job ${id}, because its lease expired or it was ` +
+      "canceled. If the handler blocks the event loop, raise lease.";
+    throw new LeaseLostError(text, { cause: this.#rejection });
   }
 
   /** The broker moves a dead letter in the background. A full destination can delay that. */
