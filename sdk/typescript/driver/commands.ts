@@ -1,6 +1,15 @@
 /** The scenario driver's commands, for both Node.js and browsers. See sdk/runner/README.md. */
 
-import type { Client, Destination, Job, Message, Publisher, TokenSource } from "../src/api.js";
+import type {
+  Client,
+  Destination,
+  Handler,
+  Job,
+  JobStatus,
+  Message,
+  Publisher,
+  TokenSource,
+} from "../src/api.js";
 import {
   BrokerError,
   CourantError,
@@ -14,6 +23,7 @@ import {
   Snooze,
   type WhenFull,
 } from "../src/api.js";
+import type { TestBroker } from "../src/testing.js";
 
 type Optional<Name extends string, Value> = { [Key in Name]?: Value };
 
@@ -51,6 +61,7 @@ export interface Command
   id: string;
   from: Destination;
   count: number;
+  ms: number;
   declare?: boolean;
   messages?: Sendable[];
   actions?: Action[];
@@ -75,12 +86,15 @@ export interface Host {
   shutdownSignal(): AbortSignal;
   /** Publishes in the way that continues the job's trace. */
   forward(client: Client, job: Job, to: Destination, text: string): Promise<unknown>;
+  /** A browser cannot start a broker. */
+  startBroker?: () => Promise<TestBroker>;
 }
 
 export class Driver {
   readonly #host: Host;
   #client!: Client;
   #publisher!: Publisher;
+  #broker: TestBroker | undefined;
 
   constructor(host: Host) {
     this.#host = host;
@@ -101,6 +115,7 @@ export class Driver {
 
   async #run(command: Command): Promise<unknown> {
     const { to } = command;
+    if (command.op.startsWith("test_")) return this.#test(command);
     switch (command.op) {
       case "connect":
         this.#client = await this.#host.connect(command);
@@ -113,10 +128,8 @@ export class Driver {
         });
       case "request":
         return describe(await this.#client.request(to, ...toMessage(command)));
-      case "status": {
-        const { state, events } = await this.#client.jobStatus(command.id);
-        return { state, events: events.map(({ event }) => event) };
-      }
+      case "status":
+        return describeStatus(await this.#client.jobStatus(command.id));
       case "cancel":
         return { canceled: await this.#client.cancel(command.id) };
       case "job_result":
@@ -140,6 +153,34 @@ export class Driver {
         return this.#work(command);
       default:
         return administer(this.#client, command);
+    }
+  }
+
+  async #test({ op, to, from, ms, json: data, actions }: Command): Promise<unknown> {
+    if (op === "test_broker") this.#broker = await this.#host.startBroker?.();
+    const broker = this.#broker;
+    if (!broker) throw new Error(`${op} needs a test broker`);
+    const handler = this.#handlerFor(actions);
+    const raised = (error: Error) => ({ raised: error.message });
+    switch (op) {
+      case "test_broker":
+        await this.#client?.close();
+        this.#client = await broker.connect();
+        return;
+      case "test_jobs": {
+        const jobs = await broker.jobs(to as `queue:${string}`);
+        return { jobs: jobs.map(({ data, state }) => ({ data, state })) };
+      }
+      case "test_advance":
+        return broker.advance(ms);
+      case "test_deliver_twice":
+        return broker.deliverTwice();
+      case "test_run_all":
+        return broker.runAll({ [from]: handler }).then((count) => ({ count }), raised);
+      case "test_call":
+        return broker.call(handler, data, { codec: json }).catch(raised);
+      default:
+        throw new Error(`unknown command ${op}`);
     }
   }
 
@@ -167,9 +208,12 @@ export class Driver {
     return { full };
   }
 
-  #work({ actions = [], ...command }: Command): Promise<void> {
-    const actionFor = (job: Job) => actions[Math.min(job.attempt, actions.length) - 1] ?? {};
-    return this.#client.work(command.from, (job) => this.#handle(job, actionFor(job)), {
+  #handlerFor(actions: Action[] = []): Handler {
+    return (job) => this.#handle(job, actions[Math.min(job.attempt, actions.length) - 1] ?? {});
+  }
+
+  #work(command: Command): Promise<void> {
+    return this.#client.work(command.from, this.#handlerFor(command.actions), {
       subscriber: command.subscriber,
       concurrency: command.concurrency,
       buffer: command.buffer,
@@ -307,6 +351,12 @@ function describe({ data, payload, properties }: Message): object {
     headers: properties.headers,
     ...(data instanceof Uint8Array ? describeBytes(data) : { data }),
   };
+}
+
+function describeStatus({ state, events, failures }: JobStatus): object {
+  const last = failures?.at(-1);
+  const failure = last && { ...last, duration_ms: last.durationMs };
+  return { state, events: events.map(({ event }) => event), failure };
 }
 
 function describeBytes(bytes: Uint8Array): object {

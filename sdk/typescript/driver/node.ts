@@ -3,6 +3,7 @@
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { connect, fromConfig, shutdownSignal } from "../src/index.js";
+import { startBroker } from "../src/testing.js";
 import { Driver, tokenSourceOf } from "./commands.js";
 
 const driver = new Driver({
@@ -14,6 +15,7 @@ const driver = new Driver({
   },
   write: (line) => process.stdout.write(`${line}\n`),
   shutdownSignal,
+  startBroker,
   forward: (client, _, to, text) => client.publish(to, text),
 });
 

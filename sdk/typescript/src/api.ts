@@ -28,7 +28,14 @@ export {
   WebhookError,
 } from "./errors.js";
 export { type CompleteOptions, NoResultError, type ResultOptions } from "./jobs/results.js";
-export type { JobCopy, JobEvent, JobOptions, JobState, JobStatus } from "./jobs/status.js";
+export type {
+  JobCopy,
+  JobEvent,
+  JobFailure,
+  JobOptions,
+  JobState,
+  JobStatus,
+} from "./jobs/status.js";
 export type { ConnectOptions, Logger, TlsOptions, TokenSource } from "./net/options.js";
 export { bytes, type Codec, json, msgpack, text } from "./payload/codecs.js";
 export type { Format } from "./payload/envelope.js";

@@ -114,14 +114,17 @@ export class Client extends Admin implements AsyncDisposable {
     return this.#requester.request(to, data, options);
   }
 
-  /** Looks up a job by the ID of its confirm, also after it was dead-lettered, moved or redriven. */
+  /**
+   * Looks up a job by the ID of its confirm, also after it was dead-lettered, moved or redriven.
+   * Like `cancel` and `result`, it also accepts `key:KEY` for the newest job with that `dedup` key.
+   */
   jobStatus(id: string, options: JobOptions = {}): Promise<JobStatus> {
     return jobStatus(this.#link, id, options);
   }
 
   /**
-   * Removes every copy of a job, and returns whether there was one. The `signal` of a running
-   * handler aborts when its worker next renews the lease, which is at least every 5 s.
+   * Removes every copy of a job, and returns whether there was one. It aborts the `signal` of a
+   * running handler, and frees the job's `dedup` key.
    */
   cancel(id: string, options: JobOptions = {}): Promise<boolean> {
     return cancel(this.#link, id, options);

@@ -126,7 +126,8 @@ describe("jobs", { concurrency: true, timeout: 60_000 }, () => {
       assert.ok(job.signal.aborted);
     });
     await assert.rejects(app.result(id), /was canceled/);
-    assert.equal(warnings.length, 1);
+    // The failed `complete` can overtake the broker's notice of the cancel.
+    assert.ok(warnings.length <= 1);
   });
 
   test("a complete after a lost lease does not cost the redelivery an attempt", async (t) => {

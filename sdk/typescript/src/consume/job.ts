@@ -39,7 +39,7 @@ export class Job<T = unknown> extends ReceivedMessage<T> {
   /**
    * Aborts if the lease is lost, the handler exceeds `timeout`, or a shutdown exceeds `grace`. The
    * reason is a `LeaseLostError`, a `TimeoutError` or a `ClosedError`, respectively. A job that is
-   * canceled loses its lease.
+   * canceled aborts with a `LeaseLostError` too.
    */
   get signal(): AbortSignal {
     return this.lease.signal;

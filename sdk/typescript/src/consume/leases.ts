@@ -18,9 +18,10 @@ export const GIVE_BACK: Settlement = { verdict: Verdict.snooze, ms: 0 };
 /** Delays a job that the broker has kept from finishing, without a failed attempt. */
 export const POSTPONE: Settlement = { verdict: Verdict.snooze, ms: 5000 };
 
-export function nack(attempt: number, reason: Uint8Array | undefined): Settlement {
+export function nack(attempt: number, failure: Pick<Settlement, "reason" | "details">): Settlement {
   const ms = backoff(attempt, RETRY_FIRST_MS, RETRY_MAX_MS);
-  return { verdict: Verdict.nack, ms, reason, fallback: true };
+  const { reason, details } = failure;
+  return { verdict: Verdict.nack, ms, reason, details, fallback: true };
 }
 
 /** Identifies a job. A message has the same ID in every queue that it was routed to. */
@@ -45,6 +46,11 @@ export class Lease {
   startedAt = 0;
   /** The delivery was acked, nacked, rejected or lost. */
   isOver = false;
+  /**
+   * The job was canceled or its lease has expired, so the broker rejects the handle. The worker
+   * still extends and releases it, because a canceled job holds its ordering key until then.
+   */
+  isStale = false;
   isCommitting = false;
   /** A transaction has acked the delivery. */
   isCommitted = false;
@@ -86,14 +92,16 @@ export class Lease {
   }
 
   /** Compares the keys without formatting them. */
-  isSameJob({ sub, delivery: { source, handle } }: Lease): boolean {
+  isJob(sub: number, source: Uint8Array, offset: number): boolean {
     for (let at = ID_BYTES - 1; at >= 0; at--) {
-      if (source[handle + at] !== this.delivery.source[this.delivery.handle + at]) return false;
+      if (source[offset + at] !== this.delivery.source[this.delivery.handle + at]) return false;
     }
     return sub === this.sub;
   }
 
   detach(now: number): void {
+    // A stale handle has no outcome that a redelivery could use.
+    this.isOver ||= this.isStale;
     if (this.isOver || this.detached) return;
     this.detached = new Deferred();
     this.renewedAt = now;
@@ -103,14 +111,20 @@ export class Lease {
     this.delivery = delivery;
     this.connection = connection;
     this.renewedAt = renewedAt;
-    this.isOver = false;
+    this.isOver = this.isStale = false;
     this.detached?.resolve();
     this.detached = undefined;
   }
 
   /** Ends the lease, and tells the handler to stop. */
   cancel(reason: Error): void {
-    this.isOver = this.isCancelled = true;
+    this.isOver = true;
+    this.abort(reason);
+  }
+
+  /** Tells the handler to stop. */
+  abort(reason: Error): void {
+    this.isCancelled = true;
     this.detached?.resolve();
     this.#controller ??= new AbortController();
     this.#controller.abort(reason);
@@ -121,9 +135,10 @@ export class Lease {
     if (this.isOver) return;
     this.isOver = true;
     const { connection, handle, delivery } = this;
+    const sent = connection.features.includes("details") ? how : { ...how, details: undefined };
     const send = (settlement: Settlement) => {
-      if (this.isInDoubt) {
-        // The broker rejects this if the commit was applied, which needs no warning.
+      if (this.isInDoubt || this.isStale) {
+        // The broker rejects this if it is stale or the commit was applied. That needs no warning.
         const ignore = () => {};
         connection.call((out, req) => settle(out, req, settlement, handle), ignore).catch(ignore);
         return;
@@ -132,14 +147,14 @@ export class Lease {
       connection.flushSoon();
     };
     if (!how.keep) {
-      send(how);
+      send(sent);
       return;
     }
     // An older broker does not know the flag, and a plain reject could discard the message.
     connection
-      .call((out, req) => settle(out, req, how, handle))
+      .call((out, req) => settle(out, req, sent, handle))
       .catch((error) => {
-        if (error instanceof BrokerError) send(nack(delivery.attempt, how.reason));
+        if (error instanceof BrokerError) send(nack(delivery.attempt, sent));
       });
   }
 }

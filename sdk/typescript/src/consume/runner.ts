@@ -15,8 +15,8 @@ import type { Context } from "../net/options.js";
 import { type Schema, validate } from "../payload/schema.js";
 import { after, Deferred } from "../time.js";
 import { traceOf } from "../tracing.js";
-import { truncatedUtf8 } from "../wire/bytes.js";
 import { settle, Verdict } from "../wire/requests.js";
+import { detailsOf, reasonOf } from "./failure.js";
 import { type Complete, type Handler, Job, Reject, Snooze } from "./job.js";
 import { extend, GIVE_BACK, type Lease, nack, POSTPONE } from "./leases.js";
 import { ACK, Outcomes } from "./outcomes.js";
@@ -34,16 +34,16 @@ export interface RunnerOptions<T> {
   onEnd?: (job: Job, thrown?: { error: unknown }) => void;
 }
 
-const REASON_MAX = 512;
 /** A retry waits this long at most for a handler that ignores its timeout. It may never return. */
 const OVERDUE_MS = 10_000;
 const OVERDUE_SNOOZE_MS = 250;
 /** After running handlers for this long, the worker lets timers and I/O have a turn. */
 const SLICE_MS = 10;
 const TICKS_PER_LEASE_MIN = 3;
-/** A handler learns of a cancel from a failed renewal, so long leases are renewed this often. */
+/** Long leases are renewed this often, because a canceled job holds its key for only 10 s. */
 const TICK_MAX_MS = 5000;
-const NOT_HELD = "it expired or the job was canceled";
+const NOT_HELD = "lost the lease because it expired or the job was canceled";
+const CANCELED = "the job was canceled";
 /** The number of waiting deliveries that are compared with each redelivery. */
 const SEARCH_MAX = 256;
 
@@ -78,7 +78,10 @@ export class Runner<T> {
   add(lease: Lease): void {
     if (lease.delivery.attempt > 1) {
       // An earlier delivery can have expired unread while the event loop was blocked.
-      for (const each of this.#waiting.toArray(SEARCH_MAX)) each.isOver ||= each.isSameJob(lease);
+      const { source, handle } = lease.delivery;
+      for (const each of this.#waiting.toArray(SEARCH_MAX)) {
+        each.isOver ||= each.isJob(lease.sub, source, handle);
+      }
     }
     this.#waiting.push(lease);
     if (this.#leaseTimer === undefined) this.#scheduleTick();
@@ -108,6 +111,13 @@ export class Runner<T> {
       lease.settle({ verdict: Verdict.snooze, ms: OVERDUE_SNOOZE_MS });
     }
     return true;
+  }
+
+  /** Drops or aborts a job that was canceled, if the worker holds it. */
+  cancel(sub: number, id: Uint8Array): void {
+    for (const lease of [...this.#running.keys(), ...this.#waiting.toArray()]) {
+      if (lease.isJob(sub, id, 0)) this.#invalidate(lease, CANCELED);
+    }
   }
 
   up(connection: Connection): void {
@@ -178,7 +188,7 @@ export class Runner<T> {
     this.#waiting.replace();
     this.#unanswered = 0;
     for (const [lease, job] of this.#running) {
-      if (lease.isOver) continue;
+      if (lease.isOver || lease.isStale) continue;
       lease.cancel(reason);
       this.#report(reason, job);
     }
@@ -285,7 +295,7 @@ export class Runner<T> {
       .complete(job, data, options)
       .catch((error) => {
         // A canceled handler can hold a redelivery, which must be returned when the handler ends.
-        if (error instanceof LeaseLostError && !lease.isCancelled) this.#lose(lease, NOT_HELD);
+        if (error instanceof LeaseLostError && !lease.isCancelled) this.#onRejected(lease);
         throw error;
       })
       .finally(() => {
@@ -334,7 +344,7 @@ export class Runner<T> {
     );
   }
 
-  #fail(job: Job<T>, error: unknown): void {
+  #fail(job: Job<T>, error: unknown, hasTimedOut = false): void {
     const { lease } = job;
     // The verdict below can fail a `complete` that the handler did not await.
     lease.completion?.catch(() => {});
@@ -343,9 +353,11 @@ export class Runner<T> {
     } else if (error instanceof Snooze) {
       this.#outcomes.add(lease, { verdict: Verdict.snooze, ms: error.ms });
     } else {
-      const reason = truncatedUtf8(messageOf(error), REASON_MAX);
-      const reject = { verdict: Verdict.reject, reason, keep: error instanceof Undecodable };
-      const retry = isTrouble(error) ? POSTPONE : nack(job.attempt, reason);
+      const ms = monotonicMs() - lease.startedAt;
+      const details = detailsOf(this.#context.platform, ms, hasTimedOut ? undefined : { error });
+      const failure = { reason: reasonOf(error), details };
+      const reject = { verdict: Verdict.reject, ...failure, keep: error instanceof Undecodable };
+      const retry = isTrouble(error) ? POSTPONE : nack(job.attempt, failure);
       this.#outcomes.add(lease, error instanceof Reject ? reject : retry);
       this.#report(asError(error), job);
     }
@@ -359,10 +371,11 @@ export class Runner<T> {
     this.pump();
   }
 
-  #report(error: Error, job: Job<T>): void {
+  #report(error: Error, job: Job<T>, wasCanceled = false): void {
     const { logger } = this.#context;
     const { onError } = this.#options;
     const log = () => {
+      if (wasCanceled) return logger.info(`message ${job.id} from ${job.source} was canceled`);
       const isPostponed = !(error instanceof Reject) && isTrouble(error);
       const outcome = isPostponed ? "was postponed" : `failed on attempt ${job.attempt}`;
       const isExpected = isPostponed || error instanceof Reject || error === job.signal.reason;
@@ -389,7 +402,7 @@ export class Runner<T> {
       for (const job of [...this.#running.values()]) {
         if (now - job.lease.startedAt < timeout) break;
         const error = new TimeoutError(`the handler timed out after ${timeout} ms`);
-        this.#fail(job, job.lease.outputs.isStalled ? blameBroker(error) : error);
+        this.#fail(job, job.lease.outputs.isStalled ? blameBroker(error) : error, true);
         job.lease.cancel(error);
       }
       this.#checkTimeouts();
@@ -428,15 +441,36 @@ export class Runner<T> {
     const answered = () => {
       this.#unanswered = 0;
     };
-    extend(leases, this.#options.lease, (lease) => this.#lose(lease, NOT_HELD)).then(answered);
+    extend(leases, this.#options.lease, (lease) => this.#onRejected(lease)).then(answered);
     // A slow disk must not cost the leases, and a pong overtakes the replies that wait for it.
     if (this.#outcomes.isSyncing) leases[0].connection.ping().then(answered, () => {});
   }
 
+  /** The broker also rejects the handle of a job that the worker's own transaction has acked. */
+  #onRejected(lease: Lease): void {
+    if (!lease.isCommitting) this.#invalidate(lease, NOT_HELD);
+  }
+
+  /** Releases a stale handle at once, or aborts its handler and releases it when that ends. */
+  #invalidate(lease: Lease, why: string): void {
+    if (lease.isOver || lease.isStale) return;
+    lease.isStale = true;
+    const job = this.#running.get(lease);
+    if (!job) {
+      lease.settle(GIVE_BACK);
+      return;
+    }
+    const error = new LeaseLostError(why);
+    if (lease.detached) lease.cancel(error);
+    else lease.abort(error);
+    this.#report(error, job, why === CANCELED);
+  }
+
   #lose(lease: Lease, why: string): void {
-    if (lease.isOver || lease.isCommitting) return;
-    const effect = why === NOT_HELD ? "" : ", so the message is redelivered";
-    const error = new LeaseLostError(`lost the lease because ${why}${effect}`);
+    if (lease.isOver || lease.isStale || lease.isCommitting) return;
+    const error = new LeaseLostError(
+      `lost the lease because ${why}, so the message is redelivered`,
+    );
     const job = this.#running.get(lease);
     if (!job) lease.settle(GIVE_BACK);
     lease.cancel(error);

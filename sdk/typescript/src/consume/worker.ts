@@ -46,7 +46,7 @@ export interface WorkerOptions<T = unknown> {
   schema?: Schema<T> | undefined;
   /** Functions that wrap the handler. The first is the outermost. */
   middleware?: readonly Middleware<Uninferred<T>>[] | undefined;
-  /** Called when a job fails, is rejected or is aborted. The default logs a warning. */
+  /** Called when a job fails, is rejected or is aborted. The default logs it. */
   onError?: ((error: Error, job: Job) => void) | undefined;
 }
 
@@ -204,6 +204,7 @@ export class Worker implements AsyncDisposable {
 
   #receive(reply: Reply): void {
     if (reply.type === "refused" && reply.count > 0) this.#warnOfRejection(reply.error);
+    if (reply.type === "canceled") this.#runner.cancel(reply.sub, reply.id);
     if (reply.type !== "deliver" && reply.type !== "cancel") return;
     const { connection } = this.#link;
     const origin = this.#origins[reply.sub - 1];

@@ -32,6 +32,8 @@ export type CompleteOptions = Pick<
 >;
 
 export interface ResultOptions {
+  /** The name of the queue in which to look up `key:KEY`. It has no effect with an ID. */
+  queue?: string | undefined;
   /** How long to wait. The default is the client's `timeout`. */
   timeout?: Duration | undefined;
   /** Ends the wait, but does not cancel the job. */
@@ -64,6 +66,7 @@ const ENDINGS = new Map([
 ]);
 
 const checkResultOptions = optionCheck<ResultOptions>("result", {
+  queue: true,
   timeout: true,
   signal: true,
   codec: true,
@@ -109,13 +112,13 @@ export class Results {
       throw new ConfigError('the result options must be an object, such as { timeout: "1m" }');
     }
     checkResultOptions(options);
-    const { signal, codec } = options;
+    const { signal, codec, queue } = options;
     const timeout = toTimeout("timeout", options.timeout ?? this.#link.context.timeout);
     signal?.throwIfAborted();
     const found = new Deferred<RawCopy>();
     const abort = () => found.reject(signal?.reason);
     signal?.addEventListener("abort", abort);
-    this.#poll(id, timeout, found).catch(found.reject);
+    this.#poll(id, queue, timeout, found).catch(found.reject);
     const result = await found.promise.finally(() => signal?.removeEventListener("abort", abort));
     const envelope = fromFields(result.message);
     if (envelope.payload.length < result.bytes) throw new DecodeError(tooLarge(id, result.bytes));
@@ -126,17 +129,27 @@ export class Results {
   }
 
   /** Resolves `found`, and stops early if that is rejected. */
-  async #poll(id: string, timeout: number, found: Deferred<RawCopy>): Promise<void> {
+  async #poll(id: string, queue: string | undefined, timeout: number, found: Deferred<RawCopy>) {
     const deadline = monotonicMs() + timeout;
     const left = () => Math.max(deadline - monotonicMs(), 0);
     let why = "the broker did not reply";
     let hasMetAlarm = false;
+    let current = id;
     for (let attempt = 1; left() > 0; attempt++) {
       try {
-        const status = await this.#pollOnce(id, left(), found.promise);
+        const isKey = current.startsWith("key:");
+        // With an ID, `queue` would hide the job after it is dead-lettered.
+        const status = await this.#pollOnce(
+          current,
+          isKey ? queue : undefined,
+          left(),
+          found.promise,
+        );
         if (!status) throw new TimeoutError(why);
         if (status.result) return found.resolve(status.result);
         if (ENDINGS.has(status.state)) throw new NoResultError(id, toStatus(status));
+        // A key whose deduplication window has ended costs the broker a scan.
+        if (isKey) current = status.copies?.[0]?.first_id ?? current;
         why = `it is still ${status.state}`;
         hasMetAlarm = this.#noteAlarm(status) || hasMetAlarm;
       } catch (error) {
@@ -160,12 +173,15 @@ export class Results {
   }
 
   /** Returns undefined if `ms` pass or `ended` settles before the reply. */
-  async #pollOnce(id: string, ms: number, ended: Promise<unknown>) {
+  async #pollOnce(id: string, queue: string | undefined, ms: number, ended: Promise<unknown>) {
     const reply = new Deferred<RawStatus | undefined>();
     // A poll keeps its slot after its caller has left, because the broker still has to process it.
     const timeout = Math.max(ms, this.#link.context.timeout);
     const withdraw = this.#polls.add(() =>
-      fetchStatus(this.#link, id, { result: true }, timeout).then(reply.resolve, reply.reject),
+      fetchStatus(this.#link, id, { queue, result: true }, timeout).then(
+        reply.resolve,
+        reply.reject,
+      ),
     );
     const leave = () => reply.resolve(undefined);
     const timer = after(ms, leave);

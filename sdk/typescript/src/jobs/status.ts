@@ -1,4 +1,4 @@
-/** Looks up and cancels jobs, by the ID that their publisher received. */
+/** Looks up and cancels jobs, by the ID that their publisher received or by `key:KEY`. */
 
 import { callAdmin } from "../admin/admin.js";
 import { optionCheck } from "../checks.js";
@@ -20,6 +20,8 @@ export interface JobStatus {
   copies: JobCopy[];
   /** The events that the broker remembers, oldest first. */
   events: JobEvent[];
+  /** The details of failed attempts, oldest first. It is absent if the broker reports none. */
+  failures?: JobFailure[];
   /** The broker remembers outcomes back to this time. */
   since: Date;
 }
@@ -61,6 +63,20 @@ export interface JobEvent {
   reason: string;
 }
 
+/** What a worker has reported about a failed attempt. `reason`, `stack` and `host` can be empty. */
+export interface JobFailure {
+  time: Date | undefined;
+  queue: string;
+  /** The error's message. */
+  reason: string;
+  /** The error with its stack trace and its causes. A timeout has none. */
+  stack: string;
+  /** The worker's host name. A browser has none. */
+  host: string;
+  /** How long the handler ran. */
+  durationMs: number | undefined;
+}
+
 export interface JobOptions {
   /** Restricts the call to the queue with this name, which has no `queue:` prefix. */
   queue?: string | undefined;
@@ -75,11 +91,18 @@ export interface RawCopy
   message: unknown;
 }
 
+interface RawFailure extends Partial<Pick<JobFailure, "reason" | "stack" | "host">> {
+  time?: number;
+  queue: string;
+  duration_ms?: number;
+}
+
 export interface RawStatus {
   state: JobState;
   copies?: RawCopy[];
   events?: (Pick<JobEvent, "queue" | "event"> &
     Partial<Pick<JobEvent, "cause" | "consumer" | "reason">> & { time: number })[];
+  failures?: RawFailure[];
   since: number;
   result?: RawCopy | null;
   alarm?: boolean;
@@ -108,13 +131,20 @@ export async function fetchStatus(
   return parseJson(answer) as RawStatus;
 }
 
-export function toStatus({ state, copies = [], events = [], since }: RawStatus): JobStatus {
+export function toStatus({
+  state,
+  copies = [],
+  events = [],
+  failures,
+  since,
+}: RawStatus): JobStatus {
   return {
     state,
     copies: copies.map(toCopy),
     events: events.map(({ time, queue, event, cause = "", consumer = "", reason = "" }) => {
       return { time: new Date(time), queue, event, cause, consumer, reason };
     }),
+    ...(failures && { failures: failures.map(toFailure) }),
     since: new Date(since),
   };
 }
@@ -137,7 +167,14 @@ function toCopy(raw: RawCopy): JobCopy {
   };
 }
 
+function toFailure(raw: RawFailure): JobFailure {
+  const { time, queue, reason = "", stack = "", host = "", duration_ms: durationMs } = raw;
+  return { time: time ? new Date(time) : undefined, queue, reason, stack, host, durationMs };
+}
+
 function checked(id: string): string {
   if (typeof id === "string" && id !== "") return id;
-  throw new ConfigError("a job's ID must be a nonempty string. Pass the id of its confirm.");
+  throw new ConfigError(
+    "a job's ID must be a nonempty string. Pass the id of its confirm, or key:KEY.",
+  );
 }

@@ -39,4 +39,6 @@ export interface Platform {
   currentScope(): Scope | undefined;
   /** Runs `task` when the process exits. Returns a function that cancels this. */
   onExit(task: () => void): () => void;
+  /** Browsers have no host name. */
+  hostname?: () => string;
 }

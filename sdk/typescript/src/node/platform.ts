@@ -1,4 +1,5 @@
 import { AsyncLocalStorage } from "node:async_hooks";
+import { hostname } from "node:os";
 import { immediate } from "../clock.js";
 import type { Platform, Scope } from "../net/platform.js";
 import { dialWebSocket } from "../net/websocket.js";
@@ -22,6 +23,7 @@ export const node: Platform = {
   nextTurn: (task) => immediate(task),
   withScope: (scope, run) => scopes.run(scope, run),
   currentScope: () => scopes.getStore(),
+  hostname,
   onExit(task) {
     if (exitTasks.size === 0) process.on("exit", runExitTasks);
     exitTasks.add(task);

@@ -48,6 +48,7 @@ export type Reply =
   | { type: "deliver"; sub: number; deliveries: Delivery[] }
   | { type: "live"; sub: number; content: Content }
   | { type: "cancel"; sub: number; reason: string }
+  | { type: "canceled"; sub: number; id: Uint8Array }
   | { type: "return"; req: number; index: number; reason: string }
   | { type: "blocked"; reason: string }
   | { type: "pong"; req: number }
@@ -139,6 +140,8 @@ function decode(bytes: Uint8Array, offset: number, size: number): Reply {
       return { type: "blocked", reason: body.text() };
     case 0x8a:
       return { type: "unblocked" };
+    case 0x8c:
+      return { type: "canceled", sub: body.u32(), id: body.bytes(ID_BYTES) };
     case 0x8f:
       return readRefused(body);
     default:

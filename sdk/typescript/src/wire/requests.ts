@@ -113,6 +113,8 @@ export interface Settlement {
   verdict: number;
   ms?: number;
   reason?: Uint8Array | undefined;
+  /** Follows the reason. It needs the broker's feature `details`. */
+  details?: string | undefined;
   /** Applies `ms` only if the queue has no retry delay of its own. */
   fallback?: boolean;
   /** Asks for the reply only after the broker has synced all verdicts so far. */
@@ -122,14 +124,21 @@ export interface Settlement {
 }
 
 export function settle(out: Writer, req: number, how: Settlement, handles: Uint8Array): void {
+  const hasText = how.reason?.length || how.details;
   const flags =
     (how.synced ? 0x01 : 0) |
-    (how.reason?.length ? 0x04 : 0) |
+    (hasText ? 0x04 : 0) |
     (how.fallback ? 0x08 : 0) |
     (how.keep ? 0x10 : 0);
   const mark = out.u8(Command.settle).open(4);
   out.u32(req).u8(how.verdict).u8(flags);
   out.int64(how.ms ?? 0);
-  if (how.reason?.length) out.sized(2, how.reason);
+  if (hasText) {
+    const text = out.open(2);
+    out
+      .raw(how.reason ?? "")
+      .raw(how.details ?? "")
+      .close(2, text);
+  }
   out.raw(handles).close(4, mark);
 }
