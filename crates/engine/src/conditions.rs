@@ -29,8 +29,8 @@ pub struct Conditions {
     pub priority: u8,
     /// The bytes in front of the body, or 0 if none of the message's queues counts bodies only.
     pub head_bytes: u32,
-    /// The seq under which it was published, if it has been moved or copied since. A result has that
-    /// of its job. Otherwise this is 0. It comes from the body, and not from the record.
+    /// The seq under which it was published, if it has been moved or copied since, or a number for
+    /// the job whose result it is. Otherwise this is 0. It comes from the body, not the record.
     #[serde(skip)]
     pub first_seq: u64,
 }

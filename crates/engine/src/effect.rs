@@ -120,6 +120,8 @@ pub struct Effects {
     pub cancelled: Vec<Cancelled>,
     /// The jobs whose workers have to be told.
     pub canceled_jobs: Vec<CanceledJob>,
+    /// The jobs that workers have reported, and that no longer wait. They may have been canceled.
+    pub missing_jobs: Vec<CanceledJob>,
     /// Transient messages whose body one queue does not need any more, once per queue.
     pub freed: Vec<u64>,
     /// Pages of chunks to be loaded, for [`Engine::install_page`](crate::Engine::install_page);
@@ -129,6 +131,8 @@ pub struct Effects {
     pub left: Vec<(Cause, u64)>,
     /// The part of `left` that is gone for good, by queue.
     pub dropped: Vec<Dropped>,
+    /// The queues that are about to be deleted with their messages, because nobody has used them.
+    pub expired_queues: Vec<Dropped>,
     /// All messages that left queues.
     pub departures: Vec<Departures>,
     /// The failed attempts.
@@ -169,10 +173,12 @@ impl Effects {
         self.runs.clear();
         self.cancelled.clear();
         self.canceled_jobs.clear();
+        self.missing_jobs.clear();
         self.freed.clear();
         self.wanted.clear();
         self.left.clear();
         self.dropped.clear();
+        self.expired_queues.clear();
         self.departures.clear();
         self.failures.clear();
         self.noops = 0;
@@ -183,6 +189,7 @@ impl Effects {
         self.runs.is_empty()
             && self.cancelled.is_empty()
             && self.canceled_jobs.is_empty()
+            && self.missing_jobs.is_empty()
             && self.freed.is_empty()
             && self.wanted.is_empty()
     }

@@ -82,7 +82,7 @@ pub use name::{ExchangeId, Name, NameError, NamespaceId, QueueId};
 pub use publish::cache_warming::AHEAD;
 pub use publish::capacity::{NoRoom, PartialRoute};
 pub use publish::output::{Output, OutputCapacity, WaitStage};
-pub use queue::failures::{Failures, Repeated};
+pub use queue::failures::{Duplicates, Failures, Repeated};
 pub use queue::page::{Cold, LoadError, Page, PageError};
 pub use queue::totals::Totals;
 pub use queue::usage::IndexUsage;

@@ -236,7 +236,11 @@ impl ShardSession {
         } else {
             let waiting = self.look(name).await;
             let has_ready = waiting.iter().any(|message| message.state == MessageState::Ready);
-            let sentence = format!("The next messages are blocked. Each is {}.", held_up(queue));
+            let mut sentence =
+                format!("The next messages are blocked. Each is {}.", held_up(queue));
+            if self.shard.lock().engine.canceled_with_keys(sampled.id) > 0 {
+                sentence.push_str(" A consumer still holds a canceled one, and has not responded.");
+            }
             return (!has_ready && !waiting.is_empty()).then(|| Finding::new(sentence, states));
         };
         Some(Finding::new(sentence, format!("courant ls consumers {place}")))

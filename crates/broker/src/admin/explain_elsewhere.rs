@@ -9,21 +9,21 @@ use crate::jobs::sample::diagnosis::Trouble;
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
-use crate::stats::losses::RecentDrops;
+use crate::stats::losses::{EXPIRED_QUEUE, RecentDrops};
 use courant_engine::{QueueOwner, Refusal};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A few unroutable messages or denials are normal while an application starts.
 const REPEATS_MIN: u64 = 10;
-/// The number of duplicates from which on a queue that gets nothing else is reported.
-const DUPLICATES_MIN: u64 = 50;
 
 impl Session {
     /// Returns the findings of all shards, and names those that do not respond.
     pub(super) async fn explain_elsewhere(&mut self) -> Vec<Finding> {
         let others = self.router.gather(FindElsewhere.request()).await;
         let others = others.into_iter().map(|(shard, part)| (shard, part.flatten()));
+        // A node of 0.4.0 keeps no such findings.
+        let others = others.filter(|(_, part)| !matches!(part, Err(Refusal::NotSupported)));
         let (mut all, mut stuck) = (Vec::new(), BTreeMap::<_, u64>::new());
         let mut drops = BTreeMap::<_, Drops>::new();
         for (shard, part) in others.chain([(self.here(), self.local().elsewhere())]) {
@@ -39,13 +39,17 @@ impl Session {
                 *stuck.entry(namespace).or_default() += count;
             }
             for it in part.drops {
-                let sum = drops.entry((it.object.clone(), it.reason.clone()));
+                let sum =
+                    drops.entry((it.object.clone(), it.reason.clone(), it.denied_user.clone()));
                 let sum = sum.or_insert_with(|| Drops { count: 0, ..it.clone() });
                 (sum.count, sum.age_ms) = (sum.count + it.count, sum.age_ms.min(it.age_ms));
                 sum.is_from_schedule |= it.is_from_schedule;
             }
         }
-        all.extend(drops.values().filter_map(|it| self.local().explain_drops(it)));
+        // A queue that has expired is the cause of later unroutable messages.
+        let (first, rest): (Vec<_>, Vec<_>) =
+            drops.values().partition(|it| it.reason == EXPIRED_QUEUE);
+        all.extend(first.into_iter().chain(rest).filter_map(|it| self.local().explain_drops(it)));
         if all.len() > STUCK_MAX {
             all.truncate(STUCK_MAX);
             all.push(Finding::new("There are more drops or stuck MQTT clients.", ""));
@@ -80,6 +84,7 @@ struct Drops {
     count: u64,
     age_ms: u64,
     denied_user: Option<String>,
+    key: Option<String>,
     is_from_schedule: bool,
 }
 
@@ -87,20 +92,13 @@ impl ShardSession {
     fn elsewhere(&self) -> Result<Elsewhere, Refusal> {
         let (view, now_ms) = (self.view()?, self.now_ms());
         let drops = self.shard.losses.recent(now_ms);
-        // Duplicates are normal, unless a constant key makes them of nearly all messages.
-        let is_relevant = |it: &RecentDrops| {
-            let is_starved = |row: Row| row.lately().published * 20 <= it.count;
-            it.reason != "duplicate"
-                || it.count >= DUPLICATES_MIN && self.current_row(&it.object).is_ok_and(is_starved)
-        };
         // The name of a user is only for those who may inspect everything.
         let drops = drops.into_iter().filter(|it| view.sees_in(&it.namespace, &it.object));
-        let drops =
-            drops.filter(|it| is_relevant(it) && (it.denied_user.is_none() || view.sees_all()));
+        let drops = drops.filter(|it| it.denied_user.is_none() || view.sees_all());
         let drops = drops.map(|it| {
-            let RecentDrops { object, count, denied_user, is_from_schedule, .. } = it;
+            let RecentDrops { object, count, denied_user, key, is_from_schedule, .. } = it;
             let (reason, age_ms) = (it.reason.to_owned(), now_ms.saturating_sub(it.last_ms));
-            Drops { object, reason, count, age_ms, denied_user, is_from_schedule }
+            Drops { object, reason, count, age_ms, denied_user, key, is_from_schedule }
         });
         let sessions = view.sessions().filter_map(|it| self.explain_session(it));
         let findings = sessions.take(STUCK_MAX + 1).collect();
@@ -126,29 +124,37 @@ impl ShardSession {
     }
 
     fn explain_drops(&self, drops: &Drops) -> Option<Finding> {
-        let Drops { reason, object, count, is_from_schedule, age_ms, denied_user } = drops;
+        let Drops { reason, object, count, is_from_schedule, age_ms, denied_user, key } = drops;
         let (ago, is_rare) =
             (duration((*age_ms).max(1)), *count < REPEATS_MIN && !is_from_schedule);
         if let Some(user) = denied_user {
             let sentence = format!(
-                "{object}: {count} requests were denied, the last one {ago} ago. User {user:?} lacks \
-                 the {reason} permission. Add it to the user's role, or correct the client."
+                "{object}: {count} requests were denied, the last one {ago} ago. User {user:?} \
+                 lacks the {reason} permission. Add it to the user's role, or correct the client."
             );
             return (!is_rare).then(|| Finding::new(sentence, "courant role ls"));
         }
         let (cause, command) = match &**reason {
             "unroutable" if is_rare => return None,
             "unroutable" => (
-                "No queue is bound for them. Compare the publishers' routing keys with the \
-                 bindings, and check that the subscribers still exist."
-                    .to_owned(),
+                format!(
+                    "No queue is bound for them.{} Compare the publishers' routing keys with the \
+                     bindings, and check that the subscribers still exist.",
+                    key.as_ref().map_or_default(|it| format!(" The last routing key was {it:?}."))
+                ),
                 format!("courant ls bindings {}", self.typed("exchange", object)),
             ),
-            "duplicate" => (
-                "Nearly all messages are duplicates. Check that publishers give each message its \
-                 own deduplication key."
+            "packet-too-large" => (
+                "They exceed the maximum packet size that an MQTT subscriber has set. The log \
+                 names that client."
                     .to_owned(),
-                format!("courant show {}", self.typed("queue", object)),
+                String::new(),
+            ),
+            EXPIRED_QUEUE => (
+                "The queue was deleted with them, because it had no consumer for the time in its \
+                 expires setting. Restart its consumer, and raise or remove that setting."
+                    .to_owned(),
+                String::new(),
             ),
             "slow-subscriber" => (
                 "A live subscriber reads too slowly. Use a durable one if every message matters."

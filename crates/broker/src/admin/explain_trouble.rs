@@ -9,6 +9,7 @@ use crate::jobs::sample::diagnosis::Trouble;
 use crate::jobs::sample::trend::Outcomes;
 use crate::jobs::sample::{Rates, Row};
 use crate::memory::parts;
+use crate::message::dead_letter::LastDeath;
 use crate::session::Session;
 use crate::session::local::ShardSession;
 use courant_engine::{
@@ -41,7 +42,7 @@ impl Session {
         if all.is_empty() {
             let queues = plural(overview.queues, "queue", "queues");
             let sentence = if sees_all && overview.queues == 0 {
-                "No problems were found. This namespace has no queues.".to_owned()
+                "No problems were found.".to_owned()
             } else {
                 format!("No problems were found in the {queues} that you can inspect.")
             };
@@ -109,9 +110,9 @@ impl ShardSession {
                 Trouble::Full => self.explain_full(name, &queue),
                 Trouble::Unbound => self.explain_unbound(&row),
                 Trouble::Late => Some(self.explain_lateness(&row, &queue).await),
-                Trouble::DeadLetters => Some(self.explain_dead_letters(&row)),
+                Trouble::DeadLetters => Some(self.explain_dead_letters(&row).await),
                 Trouble::Looping if row.circling().is_some() => self.explain_circle(&row),
-                Trouble::Looping => self.explain_loop(&row, &queue),
+                Trouble::Looping => self.explain_loop(&row, &queue).await,
                 _ => Some(self.explain_outcomes(trouble, &row, &queue)),
             });
         }
@@ -180,7 +181,14 @@ impl ShardSession {
                 )
             }
             Trouble::Unreachable => "Messages wait until the endpoint is reachable.".to_owned(),
-            Trouble::Discarding => losing(row, ms, discarded),
+            Trouble::Discarding => match row.constant_key() {
+                Some(it) => format!(
+                    "Messages are being lost. {} different ones had the same deduplication key, \
+                     and were discarded as duplicates. Give each message its own key.",
+                    it.count + 1
+                ),
+                None => losing(row, ms, discarded),
+            },
             _ => format!(
                 "The dead-letter destination {:?} does not exist, so messages that expire or \
                  overflow are lost. Create it, or change dead_letter.",
@@ -206,9 +214,19 @@ impl ShardSession {
         if row.is_only_postponed() {
             let Outcomes { ms, delivered, .. } = row.lately();
             let sentence = format!(
-                "No message is finished. In the last {}, consumers have taken {delivered}, and have \
-                 snoozed or returned them all.",
+                "No message is finished. In the last {}, consumers have taken {delivered}, and \
+                 have snoozed or returned them all.",
                 duration(ms)
+            );
+            let command = self.if_readable(name, format!("courant peek {place} --verbose"));
+            return Finding::new(sentence, command);
+        }
+        if row.has_longer_delays() {
+            let sentence = format!(
+                "Nothing has been delivered for {}, because all new messages are delayed for \
+                 longer than before, and {} wait. Check the unit of the publishers' delays.",
+                duration(row.trend.idle_ms()),
+                row.queue.counts.delayed
             );
             let command = self.if_readable(name, format!("courant peek {place} --verbose"));
             return Finding::new(sentence, command);
@@ -234,11 +252,18 @@ impl ShardSession {
         Finding::new(sentence, self.if_readable(name, format!("courant peek {place} --verbose")))
     }
 
-    fn explain_dead_letters(&self, row: &Row) -> Finding {
+    async fn explain_dead_letters(&mut self, row: &Row) -> Finding {
         let (name, Outcomes { ms, published, .. }) = (row.queue.name.as_str(), row.lately());
+        // Only a user who may consume from the queue gets a message.
+        let first = self.browse_more(name, 0, 1, false).await.ok().and_then(|mut it| it.0.pop());
+        let cause = first.and_then(|it| LastDeath::read(&it.body)).map_or_default(|it| {
+            let reason =
+                if it.error.is_empty() { String::new() } else { format!(": {:?}", it.error) };
+            format!(" The first is from queue {} ({}{reason}).", it.queue, it.cause)
+        });
         let sentence = format!(
-            "In the last {}, {published} dead letters have arrived, and {} wait. Fix their cause, \
-             and redrive them.",
+            "In the last {}, {published} dead letters have arrived, and {} wait.{cause} Fix their \
+             cause, and redrive them.",
             duration(ms),
             row.queue.counts.ready
         );
@@ -251,8 +276,8 @@ impl ShardSession {
         let outbox = row.queue.holder.and_then(|it| state.outbox_of(it.session));
         let client = outbox.map(|it| it.client().id.to_string()).filter(|it| !it.is_empty());
         format!(
-            "One consumer{} holds messages, but has acknowledged none for {}, while the others keep \
-             working. Restart it if it hangs.",
+            "One consumer{} holds messages, but has acknowledged none for {}, while the others \
+             keep working. Restart it if it hangs.",
             client.map_or_default(|it| format!(", client {it:?},")),
             duration(row.trend.held_ms())
         )
@@ -270,7 +295,7 @@ impl ShardSession {
         Some(Finding::new(sentence, command))
     }
 
-    fn explain_loop(&self, row: &Row, queue: &ListedQueue) -> Option<Finding> {
+    async fn explain_loop(&mut self, row: &Row, queue: &ListedQueue) -> Option<Finding> {
         let Repeated { seq, returns, cause, .. } = row.queue.failures.repeated?;
         let (name, mut limited) = (row.queue.name.as_str(), queue.policies.clone());
         let id = message_id(MessageId { shard: self.shard.number, seq });
@@ -293,7 +318,9 @@ impl ShardSession {
             ("", self.if_readable(name, format!("courant explain {place} {id}")))
         };
         let cause = format!("Message {id} has been requeued {returns} times, because consumers");
-        Some(Finding::new(format!("{cause} {how}.{reason}{advice}"), command))
+        let blocks = self.look(name).await.iter().any(|it| it.state == MessageState::Blocked);
+        let effect = if blocks { " Later messages wait for their ordering key." } else { "" };
+        Some(Finding::new(format!("{cause} {how}.{reason}{effect}{advice}"), command))
     }
 
     /// Quotes the latest reason, which can contain data of a message, to a user who may consume.
@@ -316,7 +343,7 @@ fn waiting(row: &Row) -> String {
 pub(super) fn losing(row: &Row, ms: u64, count: u64) -> String {
     let cause = match row.queue.failures.loss_cause {
         Some(Cause::Expired) => "had expired before a consumer took it",
-        Some(Cause::Overflow) => "had to make room, because the queue is full",
+        Some(Cause::Overflow) => "was displaced by a newer one, because the queue is full",
         Some(Cause::MaxAttempts) => "had reached max_attempts",
         _ => "was rejected by a consumer",
     };
@@ -338,7 +365,7 @@ fn not_acking(Row { queue, trend, .. }: &Row) -> String {
         "Unless a job takes that long, restart them.".to_owned()
     } else {
         let usual = duration(trend.usual_ms.max(10_000));
-        format!("Earlier acks were at most about {usual} apart. Restart any that hang.")
+        format!("Earlier jobs took at most about {usual}. Restart any that hang.")
     };
     format!("The consumers hold {held}, but have acknowledged none for {time}.{waiting} {advice}")
 }

@@ -11,7 +11,7 @@ use crate::admin::json_escapes::contains;
 use crate::clock::Stopwatch;
 use crate::error::Refused;
 use crate::message::dead_letter::LastDeath;
-use crate::message::envelope::RESULT_OF;
+use crate::message::envelope::{OF_RESULT, RESULT_OF};
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
@@ -64,13 +64,10 @@ impl ShardSession {
     /// Looks up the messages that can have an ID, or that can be its result.
     async fn look_up(&mut self, id: MessageId, find: &Find) -> Result<Known, Refusal> {
         let (only, is_result) = (find.queue.as_deref(), find.by == FindBy::Result);
-        let is_wanted = |name: &str| {
-            only.is_none_or(|it| it == name)
-                && is_result == (QueueRole::of_name(name) == QueueRole::Results)
-        };
+        let first_seq = if is_result { id.seq | OF_RESULT } else { id.seq };
         let (mut search, from_seq) = {
             let engine = &self.shard.lock().engine;
-            (engine.descendants(self.id, id.seq, &is_wanted), engine.unindexed_below())
+            (engine.descendants(self.id, first_seq, only), engine.unindexed_below())
         };
         while !self
             .step_with_pages(|it, effects| Ok(it.find_descendants(&mut search, effects)))
@@ -220,11 +217,14 @@ fn is_match(it: &BrowsedMessage, find: &Find, text: &Finder<'_>, id: Option<Mess
     };
     let is_correlated = properties.correlation_id.is_some_and(fits);
     // Anyone can have a results queue, but only a job's worker can get its result marked.
-    let marks = |id: MessageId| properties.extension == Some((RESULT_OF, &id.seq.to_le_bytes()));
+    let mark = properties.extension.filter(|it| it.0 == RESULT_OF).map(|it| it.1);
+    let job = mark.and_then(<[u8]>::split_first_chunk::<8>);
+    let marks = |id: MessageId| job.is_some_and(|(seq, _)| *seq == id.seq.to_le_bytes());
     let is_trusted = find.queue.is_some() || id.is_some_and(marks);
     is(FindBy::Id) && id.is_some_and(|id| id == it.id || id == it.first_id())
         || (is(FindBy::CorrelationId) || by == FindBy::Result && is_trusted) && is_correlated
         || is(FindBy::DedupKey) && properties.dedup_key.is_some_and(fits)
+        || by == FindBy::DedupKey && job.is_some_and(|(_, key)| !key.is_empty() && key == wanted)
         || is(FindBy::OrderingKey) && properties.ordering_key.is_some_and(fits)
         || is(FindBy::Header) && properties.headers.iter().any(fits_header)
         || is(FindBy::Any)

@@ -20,7 +20,9 @@ use courant_engine::internal::DELAYED;
 use courant_engine::internal::role::results_queue;
 use courant_engine::partition::shard_of_seq;
 use courant_engine::{MessageId, Refusal};
-use courant_wire::admin::{Failure, Find, FindBy, FoundMessage, MessageEvent, MessageStatus};
+use courant_wire::admin::{
+    Failure, Find, FindBy, FoundMessage, KEY_PREFIX, MessageEvent, MessageStatus,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -209,10 +211,15 @@ impl Session {
         purpose: Purpose,
     ) -> Result<u64, Refused> {
         let (is_cancel, mut count, started) = (purpose == Purpose::Cancel, 0, Stopwatch::start());
-        let id = &object::message_id(self.resolve_id(id, only).await?);
+        let (is_by_key, first) = (id.starts_with(KEY_PREFIX), self.resolve_id(id, only).await?);
+        let id = &object::message_id(first);
         loop {
             let is_last = started.passed_ms() > MOVE_MS_MAX;
             let status = self.message_status(id, only, purpose).await?;
+            // An earlier cancel may have been interrupted before it freed the key.
+            if is_cancel && is_by_key && status.state == "canceled" {
+                self.free_key_of(first.seq).await?;
+            }
             let dead = status.copies.iter().filter(|it| it.listed.state == "dead");
             let sources: Vec<_> = dead.map(|it| it.listed.message.headers.get(QUEUE)).collect();
             if !is_cancel && (1..sources.len()).any(|at| sources[..at].contains(&sources[at])) {
@@ -239,14 +246,14 @@ impl Session {
                         unmatched.push((queue, id.seq));
                     }
                     Ok([Err(it)]) => return Err(Refused::about(*it, "the message's destination")),
-                    Ok(_) if is_cancel => {
-                        self.release_key(copy).await?;
-                        count += 1;
-                    }
                     _ => count += 1,
                 }
+                let is_canceled = is_cancel && matches!(results.as_deref(), Ok([Ok(())]));
                 self.moved((if is_cancel { "remove" } else { "move" }, queue), &[id], results)
                     .await?;
+                if is_canceled {
+                    self.free_dedup_key(copy, ordinary_queue(only).is_none()).await?;
+                }
             }
             // A delayed exchange's copy is redundant if another shard has routed its own.
             for (queue, seq) in unmatched {
@@ -259,7 +266,9 @@ impl Session {
             if !is_moving || !is_cancel {
                 return Ok(count);
             } else if is_last {
-                let sentence = format!("message {id} is moving to a full or slow queue; try again");
+                let sentence = format!(
+                    "message {id} is moving, and waits for a full queue or disk; try again"
+                );
                 return Err(Refused { refusal: Refusal::QueueFull, sentence });
             }
         }

@@ -5,17 +5,21 @@ use crate::admin::follow::SEARCH_MS_MAX;
 use crate::clock::Stopwatch;
 use crate::error::Refused;
 use crate::limits::SHARD;
+use crate::message::dead_letter::{EXCHANGE, KEY};
 use crate::session::Session;
 use crate::session::call::{Call, Place, Repeat};
 use crate::session::local::ShardSession;
 use crate::session::local::dedup::hash_in_queue;
-use courant_engine::internal::role::dead_letter_queue;
+use courant_engine::internal::role::results_queue;
 use courant_engine::partition::shard_of_seq;
 use courant_engine::{MessageId, Refusal};
 use courant_wire::admin::{Find, FindBy, FoundMessage, KEY_PREFIX};
+use courant_wire::envelope::HeaderValue;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The most messages with one key that are compared.
+const MATCHES_MAX: usize = 1000;
 /// An ID that no message has.
 const UNKNOWN: MessageId = MessageId { shard: SHARD, seq: 0 };
 
@@ -50,22 +54,43 @@ impl Session {
         Ok(found.into_values().next().map_or(UNKNOWN, |seq| MessageId { shard: SHARD, seq }))
     }
 
-    /// Returns the first seq of the newest queued message with a key, for each destination.
+    /// Returns the first seq of the newest queued message with a key, for each destination. If
+    /// there is none, it returns those of the jobs whose results are stored.
     async fn scan_for_key(
         &mut self,
         key: &str,
         only: Option<&str>,
     ) -> Result<BTreeMap<String, u64>, Refused> {
-        let (by, queue) = (FindBy::DedupKey, only.map(str::to_owned));
-        let mut find = Find { text: key.to_owned(), by, queue, ..Find::default() };
-        let (started, mut found) = (Stopwatch::start(), BTreeMap::new());
+        let mut all = self.find_by_key(key, only.map(str::to_owned)).await?;
+        if let Some(queue) = only.filter(|_| all.is_empty()) {
+            all = self.find_by_key(key, Some(results_queue(queue))).await.unwrap_or_default();
+        }
+        let is_job = |it: &FoundMessage| it.listed.message.dedup_key.is_some();
+        let (has_jobs, mut found) = (all.iter().any(is_job), BTreeMap::new());
+        for it in all.iter().filter(|it| is_job(it) == has_jobs) {
+            let result_of = it.listed.message.correlation_id.as_deref().filter(|_| !has_jobs);
+            let id = result_of.map_or(it.first_id.as_str().into(), String::from_utf8_lossy);
+            let (Ok(id), (exchange, key)) = (input::id(&id), destination_of(it)) else { continue };
+            let name = if exchange.is_empty() { key } else { exchange };
+            let newest = found.entry(name.to_owned()).or_insert(id.seq);
+            *newest = id.seq.max(*newest);
+        }
+        Ok(found)
+    }
+
+    /// Returns the last matches of a scan for a key.
+    async fn find_by_key(
+        &mut self,
+        key: &str,
+        queue: Option<String>,
+    ) -> Result<Vec<FoundMessage>, Refused> {
+        let mut find =
+            Find { text: key.to_owned(), by: FindBy::DedupKey, queue, ..Find::default() };
+        let (started, mut found) = (Stopwatch::start(), Vec::new());
         while started.passed_ms() < SEARCH_MS_MAX {
             let page = self.find(&find).await?;
-            for it in &page.items {
-                let seq = input::id(&it.first_id)?.seq;
-                let newest = found.entry(destination_of(it)).or_insert(seq);
-                *newest = seq.max(*newest);
-            }
+            found.extend(page.items);
+            found.drain(..found.len().saturating_sub(MATCHES_MAX));
             if page.next.is_none() {
                 return Ok(found);
             }
@@ -77,29 +102,41 @@ impl Session {
         )))
     }
 
-    /// Lets a new message use the key of a copy that has been canceled.
-    pub(super) async fn release_key(&mut self, copy: &FoundMessage) -> Result<(), Refused> {
-        if copy.listed.message.dedup_key.is_none() {
+    /// Lets a new message use the key of a copy that has been canceled. Other queues rely on the
+    /// key of a topic or an exchange, so only its publishers can free that, for all copies.
+    pub(super) async fn free_dedup_key(
+        &mut self,
+        copy: &FoundMessage,
+        are_all_canceled: bool,
+    ) -> Result<(), Refused> {
+        let (exchange, _) = destination_of(copy);
+        let may_publish = || self.view().is_ok_and(|it| it.may_publish(exchange));
+        let is_permitted = exchange.is_empty() || are_all_canceled && may_publish();
+        if copy.listed.message.dedup_key.is_none() || !is_permitted {
             return Ok(());
         }
         let seqs = [input::id(&copy.listed.id)?.seq, input::id(&copy.first_id)?.seq];
         for seq in BTreeSet::from(seqs) {
-            match self.router.call_on(shard_of_seq(seq), ReleaseKey { seq }).await.flatten() {
-                Ok(()) | Err(Refusal::NotSupported) => {}
-                Err(refusal) => return Err(refusal.into()),
-            }
+            self.free_key_of(seq).await?;
         }
         Ok(())
     }
+
+    pub(super) async fn free_key_of(&mut self, seq: u64) -> Result<(), Refused> {
+        match self.router.call_on(shard_of_seq(seq), ReleaseKey { seq }).await.flatten() {
+            Ok(()) | Err(Refusal::NotSupported) => Ok(()),
+            Err(refusal) => Err(refusal.into()),
+        }
+    }
 }
 
-/// Returns the exchange or the queue that a message was published to. A dead letter in `NAME/dead`
-/// belongs to `NAME`.
-fn destination_of(it: &FoundMessage) -> String {
-    match &*it.listed.exchange {
-        "" => dead_letter_queue(it.queue.strip_suffix("/dead").unwrap_or(&it.queue)),
-        exchange => exchange.to_owned(),
-    }
+/// Returns the exchange and the routing key with which a message was first published.
+fn destination_of(it: &FoundMessage) -> (&str, &str) {
+    let header = |name| match it.listed.message.headers.get(name) {
+        Some(HeaderValue::Text(text)) => Some(text.as_str()),
+        _ => None,
+    };
+    header(EXCHANGE).zip(header(KEY)).unwrap_or((&it.listed.exchange, &it.listed.key))
 }
 
 /// Returns each readable queue that remembers a key, with the seq of its message.
@@ -134,7 +171,7 @@ impl Call for FindKey<'_> {
         let now_ms = session.now_ms();
         let engine = &session.shard.lock().engine;
         let found = hashes.into_iter().filter_map(|(id, hash)| {
-            let seq = engine.first_with(hash, now_ms)?;
+            let seq = engine.last_use_of(hash, now_ms)?;
             Some((engine.readable_queue(session.id, id)?.to_string(), seq))
         });
         Ok(found.collect())
@@ -163,7 +200,7 @@ impl Call for ReleaseKey {
         let release = |session: &mut ShardSession| {
             let (shard, now_ms) = (&session.shard, session.now_ms());
             let state = &mut *shard.lock_intact()?;
-            let record = state.engine.release_key(self.seq, now_ms);
+            let record = state.engine.free_dedup_key(self.seq, now_ms);
             record.map_or(Ok(()), |record| shard.log(state, &record).map(drop))
         };
         session.retry_append(release).await?;

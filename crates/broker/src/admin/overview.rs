@@ -256,6 +256,10 @@ impl View {
         dead.map(|row| row.queue.name.to_string()).collect()
     }
 
+    pub(super) fn may_publish(&self, name: &str) -> bool {
+        self.principal.may(Operation::Publish, &self.namespace_name, name)
+    }
+
     pub(super) fn sees_all(&self) -> bool {
         self.principal.may_with_all(Operation::Inspect, self.namespace_name.as_str())
     }

@@ -38,6 +38,12 @@ const USERS_WAIT_MS: u64 = 5000;
 /// The interval between progress messages during recovery.
 const PROGRESS_MS: u64 = 1_000;
 
+/// Reads a limit from the metadata of a namespace. As in `RabbitMQ`, a negative value is no limit.
+fn limit_in(metadata: &str, name: &str) -> Option<usize> {
+    let metadata: serde_json::Value = serde_json::from_str(metadata).ok()?;
+    metadata["limits"][name].as_u64()?.try_into().ok()
+}
+
 /// The state with which a broker starts.
 pub(crate) struct Resumed {
     pub(crate) engine: Engine,
@@ -181,11 +187,7 @@ impl Broker {
             let mut state = shard.lock();
             state.transient.bytes_max = options.transient_bytes_max;
             state.engine.set_quotas(options.limits.quotas());
-            // As in `RabbitMQ`, a negative value is no limit.
-            state.engine.set_limit_reader(|metadata, name| {
-                let metadata: serde_json::Value = serde_json::from_str(metadata).ok()?;
-                metadata["limits"][name].as_u64()?.try_into().ok()
-            });
+            state.engine.set_limit_reader(limit_in);
             if shard.is_replicated() && !state.engine.homes().is_empty() {
                 state.is_resuming = true;
                 shard.phase.send_replace(Phase::Resuming);

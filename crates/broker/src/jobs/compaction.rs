@@ -246,10 +246,15 @@ impl Upkeep {
         let half_free = if free_bytes > 0 { DUE_SLOW_BYTES.max(free_bytes / 2) } else { u64::MAX };
         let factor = self.shard.store.database().map_or(0, |_| DATABASE_DUE_SNAPSHOTS);
         let due_bytes = half_free.min(DUE_SEGMENTS * segment_bytes);
+        // A database is spared the snapshots that are much larger than the changes they cover.
+        let is_slow_due = passed_ms >= DUE_SLOW_MS
+            && (factor == 0
+                || appended >= self.snapshot_bytes / 8
+                || passed_ms >= 10 * DUE_SLOW_MS);
         appended >= due_bytes.max(factor * self.snapshot_bytes).min(DUE_BYTES)
             || appended >= DUE_SLOW_BYTES && passed_ms >= DUE_SLOW_MS
             || usage.is_full && self.would_free()
-            || usage.disk_bytes > 2 * segment_bytes && passed_ms >= DUE_SLOW_MS && self.would_free()
+            || usage.disk_bytes > 2 * segment_bytes && is_slow_due && self.would_free()
     }
 
     /// Writes a snapshot and activates it.

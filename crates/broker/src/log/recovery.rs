@@ -9,9 +9,9 @@ use crate::error::{CodecError, OpenError};
 use crate::log::codec::{self, Scratch};
 use crate::log::rebuild::rebuild;
 use crate::log::snapshot::{self, fetch, state_lane};
-use crate::message::envelope;
+use crate::message::envelope::{self, OF_RESULT};
 use crate::stats::history::History;
-use courant_engine::{Effects, Engine, QueueRole, Record};
+use courant_engine::{Effects, Engine, Record};
 use courant_storage::{Frame, LaneId, ReadError, Store};
 use std::ops::ControlFlow;
 
@@ -19,8 +19,6 @@ use std::ops::ControlFlow;
 const PAGES_MAX: usize = 8;
 /// The number of records between clock checks.
 const RECORDS_PER_LOOK: u64 = 1 << 14;
-/// The most bodies of moved messages and results that are read from a database, one at a time.
-const BODY_READS_MAX: u32 = 2_000;
 const PROGRESS_MS: u64 = 1_000;
 
 /// The result of replaying the WAL.
@@ -141,25 +139,12 @@ pub(crate) struct Replay {
     pub(crate) freeing: u64,
     /// A follower's time. Recovery uses that of the last publish instead.
     pub(crate) now_ms: u64,
-    /// The number of bodies that may still be read.
-    reads_left: u32,
 }
 
 impl Replay {
     pub(crate) fn new(shard: u16, entries_bytes_max: u64, replayed: Replayed) -> Self {
         let (effects, scratch, page) = (Effects::default(), Scratch::default(), Vec::new());
-        let (freeing, now_ms, reads_left) = (0, 0, BODY_READS_MAX);
-        Self {
-            shard,
-            entries_bytes_max,
-            effects,
-            scratch,
-            page,
-            replayed,
-            freeing,
-            now_ms,
-            reads_left,
-        }
+        Self { shard, entries_bytes_max, effects, scratch, page, replayed, freeing: 0, now_ms: 0 }
     }
 
     /// Applies one frame, after loading the pages that it needs from `store`.
@@ -190,23 +175,18 @@ impl Replay {
         replayed.records += 1;
         replayed.bytes += u64::from(frame.body_len) + frame.head.len() as u64;
         replayed.last_seq = replayed.last_seq.max(frame.seq.0);
-        if let Record::Published { seq, conditions, targets, origin, .. } = &mut record {
+        if let Record::Published { seq, conditions, origin, .. } = &mut record {
             replayed.messages += 1;
             replayed.last_stamp_ms = replayed.last_stamp_ms.max(conditions.admitted_ms);
             history.start(conditions.admitted_ms);
-            let is_result = |engine: &Engine| {
-                let queue = targets.iter().next().and_then(|id| engine.queue_name(id));
-                queue.is_some_and(|(_, it)| QueueRole::of_name(it.as_str()) == QueueRole::Results)
-            };
-            conditions.first_seq = match frame.body {
-                [] if origin.is_some() || is_result(engine) => {
-                    self.read_first_seq(engine, store, *seq)
-                }
-                body => envelope::first_seq(body),
-            };
-            if conditions.first_seq != 0 && !is_result(engine) {
-                let olds = origin.iter().map(|it| it.seq).chain([conditions.first_seq]);
-                olds.for_each(|old| history.note_new_seq(old, *seq, conditions.admitted_ms));
+            // A database does not return bodies in a scan.
+            if frame.body.is_empty() {
+                engine.note_unindexed_below(seq.saturating_add(1));
+            }
+            conditions.first_seq = envelope::first_seq(frame.body);
+            let first = Some(conditions.first_seq).filter(|it| (1..OF_RESULT).contains(it));
+            for old in origin.map(|it| it.seq).into_iter().chain(first) {
+                history.note_new_seq(old, *seq, conditions.admitted_ms);
             }
         }
         if engine.defer_policy(&record) {
@@ -237,16 +217,6 @@ impl Replay {
         engine.replay_departures(record, &mut self.effects);
         engine.apply(record, &mut self.effects);
         Ok(())
-    }
-
-    /// Returns the first seq of a message whose frame lacks the body, or 0.
-    fn read_first_seq(&mut self, engine: &mut Engine, store: &dyn Store, seq: u64) -> u64 {
-        self.page.clear();
-        self.reads_left = self.reads_left.saturating_sub(1);
-        if self.reads_left == 0 || fetch(store, LaneId(self.shard), seq, &mut self.page).is_err() {
-            engine.note_unindexed_below(seq.saturating_add(1));
-        }
-        envelope::first_seq(&self.page)
     }
 
     /// Loads a page, or rebuilds it if it is corrupt.

@@ -12,8 +12,8 @@ const CAUSE: &str = "dead-letter-cause";
 const ERROR: &str = "dead-letter-error";
 const ATTEMPTS: &str = "dead-letter-attempts";
 const TIME: &str = "dead-letter-time";
-const EXCHANGE: &str = "dead-letter-exchange";
-const KEY: &str = "dead-letter-key";
+pub(crate) const EXCHANGE: &str = "dead-letter-exchange";
+pub(crate) const KEY: &str = "dead-letter-key";
 const HOPS: &str = "dead-letter-hops";
 /// The headers that the broker adds to a dead letter.
 pub const DEAD_LETTER_HEADERS: [&str; 8] =

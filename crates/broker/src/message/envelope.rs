@@ -33,7 +33,8 @@ const IS_RESENT: u8 = 4;
 const FIXED_BYTES_MAX: usize = 4 + 14 * (1 + 4 + 8);
 /// The size that a first ID adds to an envelope without other properties.
 pub(crate) const FIRST_ID_BYTES_MAX: usize = 4 + 1 + 4 + 15;
-/// The protocol number of the extension that marks a result. It has the first seq of the job.
+/// The protocol number of the extension that marks a result. It has the first seq of the job, and
+/// then its deduplication key.
 pub(crate) const RESULT_OF: u8 = 3;
 /// The size of a header's tag, length, name length and type.
 const HEADER_FIXED_BYTES: usize = 1 + 4 + 2 + 1;
@@ -170,23 +171,25 @@ pub(crate) fn stored_details(properties: &[u8]) -> &str {
     details.and_then(|(_, value, _)| std::str::from_utf8(value).ok()).unwrap_or_default()
 }
 
-/// Returns the seq of the message that a body descends from, or 0. A moved message or a copy has
-/// its first seq, and a result has that of its job.
+/// Is added to the seq of a job for the first seq of its result. No seq has this bit.
+pub(crate) const OF_RESULT: u64 = 1 << 63;
+
+/// Returns the number under which the index finds a body, or 0. A moved message or a copy has the
+/// seq of its first ID, and a result has that of its job with [`OF_RESULT`].
 #[inline]
 pub(crate) fn first_seq(body: &[u8]) -> u64 {
-    match decode(body) {
-        Some(Envelope { key, properties: it @ [_, ..], .. }) => first_seq_in(key, it).unwrap_or(0),
-        _ => 0,
-    }
+    let envelope = decode(body).filter(|it| !it.properties.is_empty());
+    envelope.and_then(|it| stored_first_seq(&it)).unwrap_or(0)
 }
 
-fn first_seq_in(key: &[u8], properties: &[u8]) -> Option<u64> {
-    let job = || {
-        let said = split_properties(properties, &mut Vec::new());
-        Some(courant_wire::Handle::parse(said.correlation_id?).ok()?.id.seq)
-    };
-    let job = key.ends_with(courant_wire::admin::RESULTS_SUFFIX.as_bytes()).then(job).flatten();
-    job.or_else(|| Some(stored_first_id(properties)?.id.seq))
+fn stored_first_seq(envelope: &Envelope<'_>) -> Option<u64> {
+    if let Some(first) = stored_first_id(envelope.properties) {
+        return Some(first.id.seq);
+    }
+    let suffix = courant_wire::admin::RESULTS_SUFFIX.as_bytes();
+    (envelope.exchange.is_empty() && envelope.key.ends_with(suffix)).then_some(())?;
+    let job = split_properties(envelope.properties, &mut Vec::new()).correlation_id?;
+    Some(courant_wire::Handle::parse(job).ok()?.id.seq | OF_RESULT)
 }
 
 impl Envelope<'_> {

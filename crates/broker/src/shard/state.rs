@@ -20,6 +20,7 @@ use crate::stats::histogram::Histogram;
 use crate::stats::history::History;
 use crate::stats::sent::SentEvents;
 use crate::stats::timeline::Timeline;
+use courant_engine::effect::CanceledJob;
 use courant_engine::internal::is_internal;
 use courant_engine::internal::role::QueueContents;
 use courant_engine::{Cause, Dropped};
@@ -237,7 +238,19 @@ impl State {
                 touch(touched, outbox);
             }
         }
-        for job in &self.effects.canceled_jobs {
+        if !self.effects.canceled_jobs.is_empty() || !self.effects.missing_jobs.is_empty() {
+            self.tell_workers(touched);
+        }
+    }
+
+    #[cold]
+    fn tell_workers(&self, touched: &mut Touched) {
+        let was_canceled = |job: &&CanceledJob| {
+            let queue = self.engine.queue_of_subscription(job.subscription);
+            self.history.events(job.seq).any(|(id, it)| Some(id) == queue && it.event == "canceled")
+        };
+        let missed = self.effects.missing_jobs.iter().filter(was_canceled);
+        for job in self.effects.canceled_jobs.iter().chain(missed) {
             if let Some(Some(outbox)) = self.outboxes.get(job.session.index as usize) {
                 outbox.cancel_job(self.tag_of(job.subscription), job.seq);
                 touch(touched, outbox);
@@ -248,7 +261,7 @@ impl State {
     /// Applies the engine's effects other than deliveries, and clears them all.
     #[inline]
     fn finish_effects(&mut self, shard: &Shard) {
-        if !self.effects.dropped.is_empty() {
+        if !self.effects.dropped.is_empty() || !self.effects.expired_queues.is_empty() {
             self.report_drops(shard);
         }
         if !self.effects.departures.is_empty() || !self.effects.failures.is_empty() {
@@ -281,6 +294,12 @@ impl State {
 
     #[cold]
     fn report_drops(&self, shard: &Shard) {
+        for Dropped { namespace, queue, count, .. } in &self.effects.expired_queues {
+            if let Some(namespace) = self.engine.namespace_name(*namespace) {
+                let now_ms = shard.clock.now_ms();
+                shard.losses.note_expired_queue(namespace.as_str(), queue.as_str(), *count, now_ms);
+            }
+        }
         for Dropped { namespace, queue, cause, count } in &self.effects.dropped {
             let is_loss = match self.engine.role_in(*namespace, queue.as_str()).contents() {
                 QueueContents::Work | QueueContents::DeadLetters => true,

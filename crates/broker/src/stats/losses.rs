@@ -27,6 +27,8 @@ const RECENT_MS: u64 = 600_000;
 const LABELS_MAX: usize = 256;
 /// The most bytes of an object's name in a line.
 const OBJECT_BYTES_MAX: usize = 255;
+/// The reason under which `explain` reports the messages of a queue that has expired.
+pub(crate) const EXPIRED_QUEUE: &str = "expired-queue";
 /// The reasons for drops that also occur in a healthy system.
 const ORDINARY: [&str; 7] = [
     "expired",
@@ -82,6 +84,8 @@ struct Line {
     loss: Loss,
     party: Party,
     object: String,
+    /// The routing key of the last event, if it has one.
+    key: String,
     /// The events that have not been logged yet.
     count: u64,
     next_ms: u64,
@@ -96,6 +100,8 @@ pub(crate) struct RecentDrops {
     pub(crate) count: u64,
     /// Set for denied requests, whose `reason` is the missing permission.
     pub(crate) denied_user: Option<String>,
+    /// The routing key of an unroutable message.
+    pub(crate) key: Option<String>,
     pub(crate) is_from_schedule: bool,
     pub(crate) last_ms: u64,
 }
@@ -112,28 +118,30 @@ struct Table {
 
 impl Table {
     /// Keeps the drops of a line for `explain`. A queue's own drops are part of its diagnosis.
-    fn remember(&mut self, Line { loss, party, object, count, .. }: &Line, last_ms: u64) {
+    fn remember(&mut self, Line { loss, party, object, key, count, .. }: &Line, last_ms: u64) {
         let (Loss::Dropped { reason } | Loss::Denied { permission: reason, .. }) = *loss;
-        let is_ordinary =
-            ORDINARY.contains(&reason) && !["unroutable", "duplicate"].contains(&reason);
-        if party.protocol.is_empty() || is_ordinary {
+        let is_ordinary = ORDINARY.contains(&reason) && reason != "unroutable";
+        if party.protocol.is_empty() && reason != EXPIRED_QUEUE || is_ordinary {
             return;
         }
+        let denied_user = matches!(loss, Loss::Denied { .. }).then(|| party.user.clone());
         let is_same = |it: &mut RecentDrops| {
             (it.reason, &it.namespace, &it.object) == (reason, &party.namespace, object)
+                && it.denied_user == denied_user
         };
         self.recent.retain(|it| last_ms.saturating_sub(it.last_ms) < RECENT_MS);
         let count = count + self.recent.extract_if(.., is_same).map(|it| it.count).sum::<u64>();
         let (namespace, object) = (party.namespace.clone(), object.clone());
         let is_from_schedule = party.protocol == "schedule";
+        let key = Some(key.clone()).filter(|it| !it.is_empty());
         self.recent.truncate(LINES_MAX - 1);
-        let denied_user = matches!(loss, Loss::Denied { .. }).then(|| party.user.clone());
         let drops = RecentDrops {
             reason,
             namespace,
             object,
             count,
             denied_user,
+            key,
             is_from_schedule,
             last_ms,
         };
@@ -160,6 +168,10 @@ impl Losses {
     /// Counts events and schedules their log line.
     #[cold]
     pub(crate) fn note(&self, loss: Loss, party: &Party, object: &str, count: u64) {
+        self.note_with_key(loss, party, (object, ""), count);
+    }
+
+    fn note_with_key(&self, loss: Loss, party: &Party, (object, key): (&str, &str), count: u64) {
         self.count(loss, count);
         let object = &object[..object.floor_char_boundary(OBJECT_BYTES_MAX)];
         let table = &mut *self.lock();
@@ -171,12 +183,13 @@ impl Losses {
         };
         if let Some(line) = table.lines.iter_mut().find(is_same) {
             line.count += count;
+            key.clone_into(&mut line.key);
         // One kind of event cannot take the lines of all others.
         } else if table.lines.len() < LINES_MAX
             && table.lines.iter().filter(|line| line.loss == loss).count() < LINES_MAX / 5
         {
             let (party, object) = (party.clone(), object.to_owned());
-            table.lines.push(Line { loss, party, object, count, next_ms: 0 });
+            table.lines.push(Line { loss, party, object, key: key.to_owned(), count, next_ms: 0 });
         } else {
             *table.others.entry(loss).or_default() += count;
         }
@@ -227,6 +240,14 @@ impl Losses {
         self.note(Loss::Dropped { reason }, &party, queue, count);
     }
 
+    /// Keeps the messages of an expired queue for `explain`. Its deletion counts and logs them.
+    pub(crate) fn note_expired_queue(&self, namespace: &str, queue: &str, count: u64, now_ms: u64) {
+        let party = Party { namespace: namespace.to_owned(), ..Party::default() };
+        let (loss, object) = (Loss::Dropped { reason: EXPIRED_QUEUE }, queue.to_owned());
+        let line = Line { loss, party, object, key: String::new(), count, next_ms: 0 };
+        self.lock().remember(&line, now_ms);
+    }
+
     /// Returns the number of events of each kind since the start.
     pub(crate) fn totals(&self) -> Vec<(Loss, u64)> {
         self.lock().totals.iter().map(|(loss, count)| (*loss, *count)).collect()
@@ -261,8 +282,8 @@ impl Losses {
         if !table.others.is_empty() && table.others_next_ms <= now_ms {
             table.others_next_ms = now_ms.saturating_add(PERIOD_MS);
             for (loss, count) in table.others.drain() {
-                let object = "(others)".to_owned();
-                due.push(Line { loss, party: Party::default(), object, count, next_ms: 0 });
+                let (object, key) = ("(others)".to_owned(), String::new());
+                due.push(Line { loss, party: Party::default(), object, key, count, next_ms: 0 });
             }
         }
         due
@@ -330,6 +351,13 @@ impl Reporter {
     /// Counts and logs messages that are dropped on their way from or to this client.
     pub fn dropped(&self, reason: &'static str, object: &str, count: u64) {
         self.losses.note(Loss::Dropped { reason }, &self.party, object, count);
+    }
+
+    /// Counts and logs messages that no binding has matched.
+    pub(crate) fn unroutable(&self, object: &str, key: &[u8], count: u64) {
+        let key = String::from_utf8_lossy(&key[..key.len().min(OBJECT_BYTES_MAX)]);
+        let loss = Loss::Dropped { reason: "unroutable" };
+        self.losses.note_with_key(loss, &self.party, (object, &key), count);
     }
 
     /// Counts and logs a denial that the adapter has decided itself.

@@ -53,9 +53,8 @@ impl Scene {
         got
     }
 
-    async fn put_keyed(&mut self) {
+    async fn put_with(&mut self, properties: &Properties<'_>) {
         let to = self.admin.session.destination(Destination::Queue("q"));
-        let properties = &Properties { ordering_key: Some(b"k"), ..Properties::NONE };
         let level = ConfirmLevel::Committed;
         let message = Outgoing { to, properties, payload: b"job", level, is_durable: true };
         self.admin.session.publish(&[message], true).unwrap();
@@ -98,7 +97,13 @@ impl Scene {
     async fn act(&mut self, verb: &str) {
         match verb {
             "put" => drop(self.admin.send("q", b"job").await),
-            "put-keyed" => self.put_keyed().await,
+            "put-keyed" => {
+                self.put_with(&Properties { ordering_key: Some(b"k"), ..Properties::NONE }).await;
+            }
+            "put-delayed" => {
+                let deliver_at_ms = Some(self.admin.session.now_ms() + 86_400_000);
+                self.put_with(&Properties { deliver_at_ms, ..Properties::NONE }).await;
+            }
             "take" => drop(self.take().await),
             "ack" => drop(self.settle(Verdict::Ack).await),
             "ack-second" => {

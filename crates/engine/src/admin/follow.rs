@@ -50,12 +50,12 @@ impl Engine {
         self.has_extended_snapshots()
     }
 
-    /// Starts a search in the readable queues whose names `is_wanted` accepts.
+    /// Starts a search in the readable queues, or `only` in one.
     pub fn descendants(
         &self,
         session: SessionId,
         first_seq: u64,
-        is_wanted: &dyn Fn(&str) -> bool,
+        only: Option<&str>,
     ) -> Descendants {
         let may_have = |place: &&Place| {
             let (lowest, highest) = place.chunk.outline.first_seqs;
@@ -65,7 +65,7 @@ impl Engine {
         for queue in self.queues.iter() {
             let mut places = queue.stored.chunks.places.iter().filter(may_have).peekable();
             let name = places.peek().and_then(|_| self.readable_queue(session, queue.id));
-            if name.is_some_and(|it| is_wanted(it.as_str())) {
+            if name.is_some_and(|it| only.is_none_or(|name| name == it.as_str())) {
                 chunks.extend(places.map(|place| (queue.id, place.base)));
             }
         }

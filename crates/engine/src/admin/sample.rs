@@ -197,6 +197,11 @@ impl Engine {
         all.min_by_key(|it| it.seq)
     }
 
+    /// Notes a duplicate of the message `seq`, with the checksum of its payload.
+    pub fn note_duplicate(&mut self, queue: QueueId, (seq, checksum): (u64, u32), now_ms: u64) {
+        self.queues.edit(queue, |it| it.note_duplicate(seq, checksum, now_ms));
+    }
+
     /// Notes how often consumers have sent a message from a queue to the dead letters.
     pub fn note_deaths(&mut self, queue: QueueId, first_seq: u64, count: u64, now_ms: u64) {
         self.queues.edit(queue, |it| it.note_circling(first_seq, count, now_ms));

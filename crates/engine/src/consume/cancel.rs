@@ -5,7 +5,7 @@
 //! message does not run beside it. Such a delivery belongs to [`QueueId::CANCELED`], and every
 //! response to it fails like one for a deleted queue.
 
-use crate::delivery::{Cause, Lease, Outcome};
+use crate::delivery::{Cause, Handle, Lease, Outcome};
 use crate::effect::{CanceledJob, Effects};
 use crate::engine::Engine;
 use crate::id::SubscriptionId;
@@ -43,6 +43,11 @@ impl Engine {
         }
     }
 
+    /// Returns the number of a queue's canceled deliveries that hold an ordering key.
+    pub fn canceled_with_keys(&self, queue: QueueId) -> u64 {
+        self.volatile.canceled.values().filter(|(id, key)| *id == queue && *key != 0).count() as u64
+    }
+
     fn cancel_delivery(&mut self, open: &Open, now_ms: u64, effects: &mut Effects) -> bool {
         let Open { subscription, lease, queue, taken, .. } = *open;
         let Some(holder) = self.volatile.subscriptions.get(subscription.0) else { return false };
@@ -71,6 +76,15 @@ impl Engine {
         volatile.leases.extend(lease, deadline_ms);
         if let Some(holder) = volatile.subscriptions.get_mut(id.0) {
             holder.set_alarm(id, deadline_ms, &mut volatile.alarms);
+        }
+    }
+
+    /// Notes that a transaction with the ack of a delivery has failed. If it was canceled, its
+    /// consumer need not respond again, so it ends soon.
+    pub fn note_failed_ack(&mut self, handle: Handle, now_ms: u64) {
+        let open = self.volatile.leases.get(handle.lease, handle.seq);
+        if let Some(open) = open.filter(|it| it.queue == QueueId::CANCELED) {
+            self.start_grace((open.subscription, open.lease), now_ms);
         }
     }
 

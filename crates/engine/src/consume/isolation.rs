@@ -16,6 +16,7 @@ use crate::effect::Effects;
 use crate::engine::Engine;
 use crate::id::{SessionId, SubscriptionId};
 use crate::internal::is_internal;
+use crate::name::QueueId;
 use crate::queue::Queue;
 use crate::queue::leases::Open;
 use crate::state::session::{Isolation, Session};
@@ -118,7 +119,8 @@ impl Engine {
         for id in who.subscriptions.clone() {
             let Some(subscription) = self.volatile.subscriptions.get(id.0) else { continue };
             let list = subscription.open;
-            let Some(oldest) = self.volatile.leases.first(list).copied() else { continue };
+            let oldest = self.volatile.leases.iter(list).find(|it| it.queue != QueueId::CANCELED);
+            let Some(oldest) = oldest.copied() else { continue };
             // A worker may still come back and report that only its connection was lost.
             let may_have_survived = subscription.is_worker
                 && self.queues.get(oldest.queue).is_some_and(|it| !it.is_suspect(oldest.taken.seq));

@@ -2,9 +2,10 @@
 //!
 //! A shutdown requeues the jobs of workers as *reserved*, which delays them until shortly after the
 //! next start. A worker that reconnects extends its old handles, and gets those jobs at once.
+//! The end of a worker's node in a cluster reserves its jobs too.
 
 use crate::consume::dispatch::delivery;
-use crate::effect::{DeliveryRun, Effects};
+use crate::effect::{CanceledJob, DeliveryRun, Effects};
 use crate::engine::Engine;
 use crate::id::SubscriptionId;
 use crate::queue::chunks::Next;
@@ -40,7 +41,11 @@ impl Engine {
                 self.volatile.reported_jobs.insert((subscription, seq));
                 return None;
             }
-            Next::Entry(_) | Next::None => return None,
+            Next::None => {
+                effects.missing_jobs.push(CanceledJob { session, subscription, seq });
+                return None;
+            }
+            Next::Entry(_) => return None,
         };
         let taken = self.queues.edit(queue, |there| {
             let past = Some(there.past_of(seq)).filter(|it| it.not_before_ms == RESERVED)?;

@@ -289,7 +289,8 @@ impl Engine {
     pub fn holds_deliveries(&self, session: SessionId) -> bool {
         let VolatileState { sessions, subscriptions, leases, .. } = &self.volatile;
         let own = sessions.get(session.0).into_iter().flat_map(|who| &who.subscriptions);
-        let mut open = own.filter_map(|id| leases.first(subscriptions.get(id.0)?.open));
+        let mut open =
+            own.filter_map(|id| subscriptions.get(id.0)).flat_map(|it| leases.iter(it.open));
         open.any(|it| self.queues.get(it.queue).is_some())
     }
 

@@ -6,9 +6,9 @@ use crate::engine::Engine;
 use crate::id::{SessionId, SubscriptionId};
 use crate::limits::{STEP_MESSAGES_MAX, TTL_MS_MAX, VISIBILITY_MS_MAX};
 use crate::name::QueueId;
-use crate::queue::Need;
 use crate::queue::failures::REASON_BYTES_MAX;
 use crate::queue::leases::Open;
+use crate::queue::{Need, Queue};
 use crate::record::Record;
 use crate::refusal::Refusal;
 use crate::setting::definition::Definition;
@@ -17,6 +17,8 @@ use crate::state::volatile::VolatileState;
 /// The most bytes of a consumer's reason, and of its details, that are kept with a message.
 const TEXT_BYTES_MAX: usize = 512;
 const DETAILS_BYTES_MAX: usize = 16 << 10;
+/// The most failures of one step that keep their details.
+const DETAILED_MAX: usize = 64;
 /// The character between a reason and its details.
 const SEPARATOR: char = '\u{1e}';
 
@@ -366,8 +368,14 @@ impl Engine {
         let session = holder.and_then(|it| sessions.get(it.session));
         let counts_returns = !is_closing && session.is_some_and(|it| it.counts_returns);
         let is_worker = holder.is_some_and(|it| it.is_worker);
+        let is_outage = is_closing || session.is_some_and(|it| it.is_excused);
+        let is_reserved = is_outage && is_worker && !open.is_unread && delay_ms.is_none();
         let done = self.queues.edit(open.queue, |queue| {
             queue.count_lease_end(open.taken.size);
+            // One nack can cover thousands of messages, each of which keeps a copy of the text.
+            let is_bulk =
+                effects.failures.len() >= DETAILED_MAX || queue.has_many_unwritten_reasons();
+            let text = if is_bulk { split_details(text).0 } else { text };
             if !open.is_unread && outcome != Outcome::Gone(Cause::Purged) {
                 let (seq, session) = (open.taken.seq, holder.map(|it| SessionId(it.session)));
                 let (reason, details) = split_details(text);
@@ -385,7 +393,7 @@ impl Engine {
                     queue.reject(open.taken, cause, (ReturnCause::Nacked, text), effects);
                 }
                 Outcome::Ready(ReturnCause::Released)
-                    if is_closing && is_worker && !open.is_unread && delay_ms.is_none() =>
+                    if is_reserved && !queue.policies.single_active =>
                 {
                     queue.reserve(open.taken, now_ms, effects);
                 }
@@ -558,6 +566,7 @@ impl Engine {
             }
             self.queues.lists.file(queue);
             if is_disused && !self.keep_for_push(id, now_ms) {
+                effects.expired_queues.extend(self.queues.get(id).and_then(Queue::lost_by_expiry));
                 self.mark_deleted(id);
             }
         }

@@ -229,7 +229,7 @@ impl Engine {
         (is_old && end_ms > self.volatile.now_ms && is_known).then_some(is_holder)
     }
 
-    /// Extends or ends the delay of a deferred claim or a retry. No attempt fails.
+    /// Extends or ends the delay of a deferred claim or a retry. Only a nack fails an attempt.
     fn reschedule(
         &mut self,
         (queue, entry, lease): (QueueId, Entry, Lease),
@@ -240,14 +240,21 @@ impl Engine {
         let rounded = |ms: u64| claim_end_ms(now_ms + ms, lease) - now_ms;
         let done = self.queues.edit(queue, |there| {
             let past = there.past_of(entry.seq);
-            let delay_ms = match verdict {
-                Verdict::Extend(ms) => rounded(ms.unwrap_or(there.policies.visibility_ms)),
-                Verdict::NackFor(ms) | Verdict::Snooze(ms) => ms,
-                Verdict::Nack => there.policies.retry_delay(past.attempts.failed.max(1), entry.seq),
+            let visibility_ms = there.policies.visibility_ms;
+            let (why, delay_ms) = match verdict {
+                Verdict::Extend(ms) => {
+                    (ReturnCause::Snoozed, Some(rounded(ms.unwrap_or(visibility_ms))))
+                }
+                Verdict::Snooze(ms) => (ReturnCause::Snoozed, Some(ms)),
+                Verdict::NackFor(ms) => (ReturnCause::Nacked, Some(ms)),
+                Verdict::Nack => (ReturnCause::Nacked, None),
                 _ => return None,
             };
-            let taken = there.take_again(entry, past.attempts.deliveries.saturating_add(1))?;
-            there.come_back(taken, (ReturnCause::Snoozed, Some(delay_ms), text), now_ms, effects);
+            let mut taken = there.take_again(entry, past.attempts.deliveries.saturating_add(1))?;
+            // The claim was counted as a delivery when it was deferred.
+            taken.attempts.deliveries =
+                taken.attempts.deliveries.saturating_sub(why.is_failure().into());
+            there.come_back(taken, (why, delay_ms, text), now_ms, effects);
             Some(())
         });
         done.flatten().ok_or(Refusal::NotOpen)

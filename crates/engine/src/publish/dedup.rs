@@ -30,6 +30,13 @@ impl Engine {
         known.or_else(|| transient.find(hash, now_ms))
     }
 
+    /// Like [`Self::first_with`], also for a key that has been freed.
+    pub fn last_use_of(&self, hash: u128, now_ms: u64) -> Option<u64> {
+        let tables = [&self.durable.used_keys, &self.volatile.keys.transient];
+        let freed = || tables.into_iter().find_map(|it| it.last_use(hash, now_ms));
+        self.first_with(hash, now_ms).or_else(freed)
+    }
+
     /// Notes that a message is the first with its key. `is_logged`: a record says so, too.
     pub fn note_key(&mut self, key: UsedKey, now_ms: u64, is_logged: bool) {
         if is_logged {
@@ -40,7 +47,7 @@ impl Engine {
     }
 
     /// Frees the key that a message has used. Returns the record that does so for a logged key.
-    pub fn release_key(&mut self, seq: u64, now_ms: u64) -> Option<Record<'static>> {
+    pub fn free_dedup_key(&mut self, seq: u64, now_ms: u64) -> Option<Record<'static>> {
         if let Some(hash) = self.volatile.keys.transient.of_message(seq, now_ms) {
             let key = UsedKey { hash, seq: self.number(), until_ms: 0 };
             self.volatile.keys.transient.add(key, now_ms);

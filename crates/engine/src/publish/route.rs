@@ -169,7 +169,8 @@ impl Engine {
             through: walk.through.into(),
             is_branched: walk.is_branched,
             is_undeclared,
-            is_deserted: matches!(to, Publish::Topic(_))
+            is_deserted: !is_undeclared
+                && matches!(to, Publish::Topic(_))
                 && self.volatile.deserted.contains(&exchange),
             durable,
             transient,

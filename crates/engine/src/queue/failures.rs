@@ -3,6 +3,7 @@
 use super::chunks::Next;
 use super::{Overflow, Queue};
 use crate::delivery::{Cause, Outcome, ReturnCause};
+use crate::effect::Dropped;
 use crate::internal::role::QueueRole;
 
 /// The most bytes of a consumer's reason that are kept.
@@ -11,6 +12,8 @@ pub(crate) const REASON_BYTES_MAX: usize = 200;
 const LOOP_PAUSE_MS_MAX: u64 = 120_000;
 /// The longest way of a dead letter back to its queue, if it is in a loop.
 const CIRCLE_MS_MAX: u64 = 360_000;
+/// How long duplicates count as recent.
+const KEY_PAUSE_MS: u64 = 600_000;
 
 /// Running totals, and the details of the latest failures.
 #[derive(Debug, Clone, Default)]
@@ -37,6 +40,21 @@ pub struct Failures {
     pub repeated: Option<Repeated>,
     /// The message that has been dead-lettered most often of late, under its first seq.
     pub circling: Option<Repeated>,
+    /// The latest duplicates, if they are recent.
+    pub duplicates: Option<Duplicates>,
+}
+
+/// Consecutive duplicates of one message.
+#[derive(Debug, Clone, Copy)]
+pub struct Duplicates {
+    /// The seq of that message.
+    pub seq: u64,
+    /// The number of those whose payload differed from that of the previous one.
+    pub count: u64,
+    checksum: u32,
+    at_ms: u64,
+    /// Whether the last two were duplicates of the same message.
+    is_running: bool,
 }
 
 /// A message that consumers return again and again.
@@ -85,6 +103,16 @@ impl Queue {
         }
     }
 
+    pub(crate) fn note_duplicate(&mut self, seq: u64, checksum: u32, at_ms: u64) {
+        let last = &mut self.failures.get_or_insert_default().duplicates;
+        // After the key's window, the run continues with the message that has the key next.
+        let run = last.filter(|it| it.seq == seq || it.is_running && it.count >= 5);
+        let run = run.filter(|it| it.at_ms + KEY_PAUSE_MS > at_ms);
+        let count = run.map_or(0, |it| it.count + u64::from(it.checksum != checksum));
+        let is_running = run.is_some_and(|it| it.seq == seq);
+        *last = Some(Duplicates { seq, count, checksum, at_ms, is_running });
+    }
+
     fn circling(&self, now_ms: u64) -> Option<Repeated> {
         let it = self.failures.as_ref()?.circling?;
         (now_ms.saturating_sub(it.at_ms) <= CIRCLE_MS_MAX).then_some(it)
@@ -127,7 +155,20 @@ impl Queue {
     pub(crate) fn failures(&self, now_ms: u64) -> Failures {
         let all = self.failures.as_deref().cloned().unwrap_or_default();
         let (repeated, circling) = (self.repeated(now_ms), self.circling(now_ms));
-        Failures { repeated, circling, in_a_row: self.failures_in_a_row(), ..all }
+        let duplicates = all.duplicates.filter(|it| it.at_ms + KEY_PAUSE_MS > now_ms);
+        Failures { repeated, circling, duplicates, in_a_row: self.failures_in_a_row(), ..all }
+    }
+
+    /// Returns the work that is lost if the queue expires now, unless that is only a few messages.
+    pub(crate) fn lost_by_expiry(&self) -> Option<Dropped> {
+        let (namespace, count) = (self.namespace, self.present());
+        let is_work = count >= 10 && self.policies.durable;
+        is_work.then(|| Dropped {
+            namespace,
+            queue: self.name.clone(),
+            cause: Cause::Unused,
+            count,
+        })
     }
 
     /// Returns about how many of its messages have been delivered and returned.

@@ -18,7 +18,7 @@ const KEPT_OUTCOMES: usize = 4;
 const UNWRITTEN_REASON_BYTES_MAX: usize = 256 << 10;
 
 /// Stands for a canceled message as the holder of its ordering key.
-const CANCELED: Position = Position(u64::MAX);
+const CANCELED_HOLDER: Position = Position(u64::MAX);
 
 /// Stands for the number of failed attempts of a message that a consumer rejected.
 const REJECTED: u16 = u16::MAX;
@@ -112,7 +112,7 @@ impl Queue {
         if key == 0 {
             self.end_turn(&taken);
         }
-        self.keys.replace_holder(key, taken.position, CANCELED);
+        self.keys.replace_holder(key, taken.position, CANCELED_HOLDER);
         self.leave(taken.entry(), Cause::Purged, effects);
         key
     }
@@ -120,10 +120,10 @@ impl Queue {
     /// Lets the next message of a canceled one's key go.
     pub(crate) fn release_canceled(&mut self, key: u64) {
         self.end_turn_of(key);
-        self.release_key(key, CANCELED);
+        self.release_key(key, CANCELED_HOLDER);
     }
 
-    /// Requeues a message that a worker holds at a shutdown, so that it can get it back.
+    /// Requeues a worker's job at a shutdown or an outage, so that the worker can get it back.
     pub(crate) fn reserve(&mut self, taken: Taken, now_ms: u64, effects: &mut Effects) {
         self.begin_reservations(now_ms);
         self.come_back(taken, (ReturnCause::Released, Some(RESERVED), ""), 0, effects);

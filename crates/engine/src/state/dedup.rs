@@ -100,6 +100,15 @@ impl UsedKeys {
         self.latest(hash).filter(|key| key.until_ms > now_ms).map(|key| key.seq)
     }
 
+    /// Like [`Self::find`], but a key that has been freed still leads to its last message.
+    pub(crate) fn last_use(&self, hash: u128, now_ms: u64) -> Option<u64> {
+        if self.latest(hash)?.until_ms > 0 {
+            return self.find(hash, now_ms);
+        }
+        let mut all = self.parts.iter().rev().flat_map(|part| part.keys.iter().rev());
+        Some(all.find(|it| identity(it.hash) == identity(hash) && it.until_ms > now_ms)?.seq)
+    }
+
     fn latest(&self, hash: u128) -> Option<&UsedKey> {
         let Self { parts, first, places, .. } = self;
         let is_it = |place: &u64| {

@@ -42,8 +42,8 @@ fn check_that_the_key_is_held(mut clients: [Client; 2], settings: &str, response
     publish(worker, &format!("queue:{queue} ordering:k"), "second");
     worker.line(&format!("SUB queue:{queue}")).unwrap();
     let handle = next_handle(worker);
-    let cancel = json!({"op": "cancel", "id": first}).to_string();
-    other.call(format!("ADMIN {}\n{cancel}\n", cancel.len()).as_bytes()).unwrap();
+    other.send(format!("ADMIN {}\n", json!({"op": "cancel", "id": first})).as_bytes()).unwrap();
+    while !other.raw_line().unwrap().starts_with(b"OK") {}
     worker.refused(&format!("EXTEND msg_id:{handle} req:1")).unwrap();
     assert_eq!([count(other, &queue, "ready"), count(other, &queue, "open")], ["1", "0"]);
     worker.refused(&format!("{response} msg_id:{handle} confirm:synced")).unwrap();
@@ -88,6 +88,7 @@ fn a_key_finds_its_job_and_a_cancel_frees_it() {
     let old = publish(&mut client, "queue:q dedup:k delay:3600000", "old");
     assert_eq!(status(&broker, "key:k")["copies"][0]["id"], old);
     broker.done("cancel key:k");
+    assert_eq!(status(&broker, "key:k")["state"], "canceled");
     broker.kill();
     let mut client = broker.client();
     let new = publish(&mut client, "queue:q dedup:k", "new");
@@ -103,6 +104,28 @@ fn a_key_finds_its_job_and_a_cancel_frees_it() {
     broker.done("cancel key:k --queue other");
     let late = publish(&mut client, "queue:short dedup:late", "late");
     assert_eq!(status(&broker, "key:late")["copies"][0]["id"], late);
+    let handle = claim(&mut client, "short");
+    client.lines(&format!("DECLARE queue:short/results\nBEGIN\nACK msg_id:{handle}")).unwrap();
+    client.put(&format!("queue:short/results correlation_id:{late}"), b"42").unwrap();
+    client.line("COMMIT").unwrap();
+    assert_eq!(status(&broker, "key:late --queue short")["state"], "acked");
+}
+
+#[test]
+fn a_cancel_of_one_subscriber_frees_no_key_and_no_stranger_counts_as_a_copy() {
+    let mut broker = Broker::start();
+    let mut client = broker.client();
+    client.lines("DECLARE exchange:x kind:fanout\nDECLARE queue:a\nDECLARE queue:b").unwrap();
+    client.lines("BIND exchange:x queue:a\nBIND exchange:x queue:b").unwrap();
+    let id = publish(&mut client, "exchange:x dedup:k", "job");
+    publish(&mut client, &format!("exchange:x key:lab/results correlation_id:{id}"), "stranger");
+    broker.done(&format!("cancel {id} --queue a"));
+    assert_eq!(publish(&mut client, "exchange:x dedup:k", "job"), id);
+    broker.kill();
+    broker.done(&format!("cancel {id}"));
+    let mut client = broker.client();
+    assert_eq!([count(&mut client, "a", "ready"), count(&mut client, "b", "ready")], ["1", "1"]);
+    assert_ne!(publish(&mut client, "exchange:x dedup:k", "job"), id);
 }
 
 #[test]

@@ -448,8 +448,6 @@ enum Place {
     /// Dead-lettered by the work queue with this index.
     Dead(usize),
     Gone(&'static str),
-    /// Gone before a restart.
-    Forgotten,
 }
 
 /// A cluster, and a model of its messages. Each body is the key of the message in `messages`.
@@ -524,7 +522,6 @@ impl Model {
             Place::Work(index, _) => ("ready", vec![&self.queues[index]]),
             Place::Dead(_) => ("dead", vec![&self.queues[2]]),
             Place::Gone(state) => (state, vec![]),
-            Place::Forgotten => ("unknown", vec![]),
         };
         status["state"] == state && column(&status["copies"], "queue") == queues
     }
@@ -553,8 +550,6 @@ fn compare_with_the_model(cluster: Cluster, wait: fn(&mut Cluster)) {
         if round > 0 {
             model.cluster.nodes.iter_mut().for_each(Node::kill);
             wait(&mut model.cluster);
-            let gone = model.messages.values_mut().filter(|it| matches!(it.1, Place::Gone(_)));
-            gone.for_each(|it| it.1 = Place::Forgotten);
         }
         let (mut client, mut http) = (model.cluster.client(0), model.cluster[0].http().unwrap());
         model.check(&mut http);

@@ -29,6 +29,7 @@ fn a_routing_key_that_matches_nothing_is_reported_for_ten_minutes() {
     let said = explain_after(&broker, "1m");
     assert!(said.starts_with("orders: 23 messages were dropped"), "{said}");
     assert!(said.contains("courant ls bindings exchange:orders"), "{said}");
+    assert!(said.contains(r#"The last routing key was "craeted"."#), "{said}");
     assert!(explain_after(&broker, "11m").starts_with("No problems"));
 }
 
@@ -123,12 +124,25 @@ fn a_topic_is_reported_once_it_has_lost_its_durable_subscriber() {
 fn a_constant_deduplication_key_is_reported() {
     let broker = start();
     let mut client = broker.client();
-    client.lines("DECLARE queue:q\nSUB queue:q").unwrap();
-    for _ in 0..60 {
-        client.publish("queue:q dedup:undefined", b"job").unwrap();
+    client.line("DECLARE queue:q").unwrap();
+    for is_different in [false, true] {
+        for number in 0..30 {
+            let body = format!("job {}", if is_different { number } else { 0 });
+            client.publish("queue:q dedup:undefined", body.as_bytes()).unwrap();
+        }
+        let said = explain_after(&broker, "20s");
+        assert_eq!(said.contains("had the same deduplication key"), is_different, "{said}");
     }
-    let said = explain_after(&broker, "20s");
-    assert!(said.contains("q: 59 messages were dropped") && said.contains("own dedup"), "{said}");
+}
+
+#[test]
+fn a_queue_that_has_expired_with_its_messages_is_reported() {
+    let broker = start();
+    broker.done("declare queue exports --expires 5m");
+    publish(&broker, 40, "exports");
+    let said = explain_after(&broker, "6m");
+    assert!(said.starts_with("exports: 40 messages were dropped"), "{said}");
+    assert!(said.contains("expires setting"), "{said}");
 }
 
 #[test]

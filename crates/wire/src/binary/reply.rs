@@ -296,3 +296,16 @@ pub fn refused(out: &mut Vec<u8>, refused: &Refused<'_>) {
     out.extend_from_slice(refused.sentence.get(..end).unwrap_or_default().as_bytes());
     frame.end(out);
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn canceled_has_a_subscription_and_a_message_id() {
+        let (mut out, id) = (Vec::new(), crate::MessageId { shard: 0, seq: 0x0102 });
+        canceled(&mut out, 7, id);
+        assert_eq!(out, b"\x8c\0\0\0\x0e\0\0\0\x07\0\0\0\0\0\0\0\0\x01\x02");
+        assert_eq!((decode_canceled(&out), decode_canceled(&out[..18])), (Some((7, id)), None));
+    }
+}

@@ -80,7 +80,11 @@ fn every_frame_and_property_has_its_row() {
         .lines()
         .filter(|line| line.starts_with("| `0x"))
         .filter(|line| line.split('|').nth(2).is_some_and(upper));
-    assert_eq!(frames.count(), CommandKind::ALL.len() + ReplyKind::ALL.len());
+    assert!(
+        BINARY
+            .contains(&format!("| `{:#04x}` | CANCELED |", courant_wire::binary::reply::CANCELED))
+    );
+    assert_eq!(frames.count(), CommandKind::ALL.len() + ReplyKind::ALL.len() + 1);
 }
 
 #[test]

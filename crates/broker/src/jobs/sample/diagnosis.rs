@@ -6,7 +6,7 @@
 
 use super::Row;
 use super::trend::{Outcomes, backlog};
-use courant_engine::{QueueContents, Repeated, Unbound};
+use courant_engine::{Duplicates, QueueContents, Repeated, Unbound};
 use strum::IntoStaticStr;
 
 const MINUTE_MS: u64 = 60_000;
@@ -83,7 +83,9 @@ impl Row {
         // A loop can also be the reason why the consumers are gone.
         let is_looping = failure == Some(Trouble::Looping);
         let is_blocked = is_neglected && counts.subscriptions > 0 && counts.leased == 0;
-        let is_growing = has_consumers && !queue.is_paused && self.is_growing();
+        // More consumers would not help beside one that hangs.
+        let can_flow = has_consumers && !queue.is_paused && failure != Some(Trouble::NotAcking);
+        let is_growing = can_flow && self.is_growing();
         let has_cause = failure.is_some() || is_blocked || is_growing;
         let is_late = has_consumers && is_meant_to_flow && !has_cause && self.is_late();
         let has_dead_letters = self.is_dead
@@ -95,6 +97,7 @@ impl Row {
             Some(Unbound::TopicDeleted) => has_consumers && counts.bytes == 0,
             Some(Unbound::NameOnly) | None => false,
         };
+        let is_losing = self.losses().is_some() || self.constant_key().is_some();
         let all = [
             is_unbound.then_some(Trouble::Unbound),
             (is_waiting && queue.is_paused).then_some(Trouble::Paused),
@@ -107,7 +110,7 @@ impl Row {
             is_late.then_some(Trouble::Late),
             queue.is_full.then_some(Trouble::Full),
             queue.lacks_dead_letter_destination.then_some(Trouble::NoDeadLetterDestination),
-            self.losses().filter(|_| !is_archive).map(|_| Trouble::Discarding),
+            (is_losing && !is_archive).then_some(Trouble::Discarding),
             has_dead_letters.then_some(Trouble::DeadLetters),
         ];
         all.into_iter().flatten()
@@ -129,7 +132,10 @@ impl Row {
         let minutes = (self.lately().ms / MINUTE_MS).clamp(10, 20);
         let is_shrinking = backlog(&self.queue) * 200 < self.trend.peak() * (200 - minutes);
         let is_old = self.wait_ms() >= (15 * MINUTE_MS).max(10 * self.trend.usual_ms);
-        self.is_passed_over() || self.is_only_postponed() || is_old && !is_shrinking
+        self.is_passed_over()
+            || self.is_only_postponed()
+            || self.has_longer_delays()
+            || is_old && !is_shrinking
     }
 
     /// Returns true if consumers keep taking several messages, and finish none.
@@ -137,6 +143,21 @@ impl Row {
         let (counts, Outcomes { ms, delivered, acked, .. }) = (&self.queue.counts, self.lately());
         let present = counts.ready + counts.delayed + counts.leased;
         ms >= 10 * MINUTE_MS && acked == 0 && present >= 5 && delivered >= 3 * present
+    }
+
+    /// Returns true if a steady flow has stopped, because all new messages are delayed.
+    pub(crate) fn has_longer_delays(&self) -> bool {
+        let (counts, trend) = (&self.queue.counts, &self.trend);
+        trend.delivering_rounds >= 15
+            && (15 * MINUTE_MS..120 * MINUTE_MS).contains(&trend.idle_ms())
+            && counts.ready + counts.leased == 0
+            && counts.delayed >= 20 + 5 * trend.delayed_then
+            && self.lately().published >= 10
+    }
+
+    /// Returns the message whose deduplication key keeps discarding different ones.
+    pub(crate) fn constant_key(&self) -> Option<Duplicates> {
+        self.queue.failures.duplicates.filter(|it| it.count >= 20)
     }
 
     /// Returns true if one consumer finishes nothing, while others do.

@@ -1,7 +1,7 @@
 //! Keeps the recent history of a queue, which the diagnosis compares with its current state.
 
 use super::{Rates, Row};
-use courant_engine::{SampledQueue, Totals};
+use courant_engine::{QueueCounts, SampledQueue, Totals};
 
 /// *Recent* outcomes are those of the last one to two such periods.
 const RECENT_MS: u64 = 30_000;
@@ -99,9 +99,13 @@ pub(crate) struct Trend {
     finished_ms: u64,
     /// The last time at which another message became the oldest waiting one.
     advanced_ms: u64,
-    /// The last time at which the consumer with the oldest unacked message changed, or finished one.
+    /// The last time at which the holder of the oldest unacked message changed or finished one.
     held_ms: u64,
     visits: Visits,
+    /// The rounds with deliveries, the time of the last one, and the delayed messages at that time.
+    pub(super) delivering_rounds: u32,
+    delivered_ms: u64,
+    pub(super) delayed_then: u64,
     /// The last time at which no message was waiting, or the queue was paused.
     waiting_since_ms: u64,
     /// The longest of the recent waits for an ack, which stands for the duration of a job.
@@ -164,6 +168,10 @@ impl Trend {
         if queue.holder.is_none() || before.holder != queue.holder {
             self.held_ms = now_ms;
         }
+        if before.totals.delivered != queue.totals.delivered {
+            self.delivering_rounds = self.delivering_rounds.saturating_add(1);
+            (self.delivered_ms, self.delayed_then) = (now_ms, queue.counts.delayed);
+        }
         self.visits.note((before, queue), now_ms);
         if before.oldest != queue.oldest || queue.is_paused {
             self.advanced_ms = now_ms;
@@ -203,6 +211,11 @@ impl Trend {
         self.since(self.finished_ms)
     }
 
+    /// Returns for how long nothing has been delivered, even if nothing was ready.
+    pub(crate) fn idle_ms(&self) -> u64 {
+        self.since(self.delivered_ms)
+    }
+
     /// Returns for how long one of several consumers has finished nothing.
     pub(crate) fn held_ms(&self) -> u64 {
         self.since(self.held_ms)
@@ -225,7 +238,10 @@ impl Trend {
 /// Returns the messages that consumers have yet to finish. A consumer without a prefetch limit
 /// holds all of them as unacked messages, but long jobs that are running are no backlog.
 pub(super) fn backlog(queue: &SampledQueue) -> u64 {
-    queue.counts.ready + if queue.has_long_jobs { 0 } else { queue.counts.leased }
+    let QueueCounts { ready, delayed, leased, .. } = queue.counts;
+    // A throttled consumer postpones a part of a backlog. Retries alone are none.
+    let postponed = delayed.min(queue.returned as u64).min(ready);
+    ready + postponed + if queue.has_long_jobs { 0 } else { leased }
 }
 
 impl Row {

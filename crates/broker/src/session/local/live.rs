@@ -90,7 +90,7 @@ impl ShardSession {
                     let count =
                         outcomes.iter().flatten().filter(|it| it.is_unroutable).count() as u64;
                     if count > 0 {
-                        self.reporter.dropped("unroutable", known.name(), count);
+                        self.reporter.unroutable(known.name(), text.key(), count);
                     }
                 }
                 continue;

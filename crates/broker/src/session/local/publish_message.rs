@@ -57,7 +57,7 @@ impl ShardSession {
             Some(Sent::First(key)) => Some(key),
             Some(Sent::Again(seq)) => {
                 first_id.inspect(|id| state.history.note_new_seq(id.seq, seq, stamp));
-                return Ok(self.duplicate(routed, seq));
+                return Ok(self.duplicate(state, routed, seq));
             }
             None => None,
         };
@@ -117,7 +117,13 @@ impl ShardSession {
 
     /// Reports a message whose deduplication key was used by the message `seq`.
     #[cold]
-    fn duplicate(&self, Routed { message, known, route }: Routed<'_>, seq: u64) -> Published {
+    fn duplicate(&self, state: &mut State, routed: Routed<'_>, seq: u64) -> Published {
+        let Routed { message, known, route } = routed;
+        if let Some(queue) = route.queues().next() {
+            let start = &message.payload[..message.payload.len().min(4096)];
+            let checksum = courant_storage::crc32c_seeded(0, start);
+            state.engine.note_duplicate(queue, (seq, checksum), self.shard.clock.now_ms());
+        }
         Stats::add(&self.shard.stats.deduplicated, 1);
         self.reporter.dropped("duplicate", known.object(), 1);
         let level = message.level.max(self.shard.confirm_floor);

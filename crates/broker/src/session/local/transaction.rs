@@ -157,9 +157,10 @@ impl ShardSession {
             && let Some(queue) = self.job_queue_of(result)
             && let Some(job) = self.read_one(&queue, seq).await
         {
-            let id = job.map_err(|refusal| TransactionError { place: 1, refusal })?.first_id();
-            let first_seq = id.seq.to_le_bytes();
-            let extension = Some((envelope::RESULT_OF, &first_seq[..]));
+            let job = job.map_err(|refusal| TransactionError { place: 1, refusal })?;
+            let mut mark = job.first_id().seq.to_le_bytes().to_vec();
+            mark.extend(job.properties(&mut Vec::new()).dedup_key.unwrap_or_default());
+            let extension = Some((envelope::RESULT_OF, &mark[..]));
             let properties = &Properties { extension, ..*result.properties };
             return self.publish_with(&[Outgoing { properties, ..*result }], with).await;
         }
@@ -230,18 +231,25 @@ impl ShardSession {
             state.engine.forget_in_flight(size, &targets);
         }
         let checked = checked.and_then(|()| {
-            let engine = &state.engine;
+            let engine = &mut state.engine;
             let undone = |nth, refusal| TransactionError { place: batch.len() + nth, refusal };
             let Some(with) = buffers.transaction.pending() else { return Ok(()) };
             match with {
                 With::Settles(verdicts) => {
                     verdicts.iter().enumerate().try_for_each(|(nth, (selector, _))| {
-                        engine.may_settle(self.id, *selector).map_err(|why| undone(nth, why))
+                        let may = engine.may_settle(self.id, *selector);
+                        if let (Err(Refusal::NotOpen), Selector::One(handle)) = (may, selector) {
+                            engine.note_failed_ack(*handle, now_ms);
+                        }
+                        may.map_err(|why| undone(nth, why))
                     })
                 }
                 With::SettlesIn(queue, verdicts) => {
                     verdicts.iter().enumerate().try_for_each(|(nth, (handle, _))| {
                         let may = engine.may_settle_open((self.id, *queue), *handle);
+                        if may == Err(Refusal::NotOpen) {
+                            engine.note_failed_ack(*handle, now_ms);
+                        }
                         may.map_err(|why| undone(nth, why))
                     })
                 }

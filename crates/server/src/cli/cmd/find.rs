@@ -134,7 +134,8 @@ impl ById {
     /// Cancels or else retries the messages, and fails if one of them did not change.
     pub(crate) async fn cancel_or_retry(self, is_cancel: bool) -> anyhow::Result<()> {
         let Scope { queue, common } = self.scope;
-        let session = Session::open(&common.endpoint, "courant").await?;
+        let name = if is_cancel { "courant cancel" } else { "courant retry" };
+        let session = Session::open(&common.endpoint, name).await?;
         let (word, mut unchanged) = (if is_cancel { "canceled" } else { "retried" }, Vec::new());
         for name in &self.ids {
             let (id, queue) = (name.clone(), queue.clone());
@@ -163,7 +164,8 @@ fn failure_text(it: &model::Failure) -> String {
     let duration = it.duration_ms.map_or_default(|ms| format!(" after {ms} ms"));
     let stack: Vec<_> =
         it.stack.lines().map(|it| format!("  {}\n", it.replace('\t', "    "))).collect();
-    format!("Last failure{host}{duration}:\n{}", stack.concat())
+    let end = if stack.is_empty() { '.' } else { ':' };
+    format!("Last failure{host}{duration}{end}\n{}", stack.concat())
 }
 
 fn message_table() -> Table {

@@ -47,7 +47,8 @@ fn dashboard() {
 
 #[test]
 fn following_messages() {
-    let publish = "courant pub orders 1234 --header tenant=acme --dedup-key reminder-17 --delay 1h --declare";
+    let publish = "courant pub orders 1234 --header tenant=acme --dedup-key reminder-17 \
+                   --delay 1h --declare";
     Page::read("docs/guides/following-messages.md")
         .before("courant find 1234", &[publish])
         .replace("4000002", "$(courant find 1234 | { read; read id _; echo $id; })")
