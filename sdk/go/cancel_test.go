@@ -52,6 +52,25 @@ func TestACanceledJobIsDroppedFromTheBuffer(t *testing.T) {
 	}
 }
 
+func TestACancelIsLoggedOnce(t *testing.T) {
+	log := make(logLines, 100)
+	ctx, _, c := start(t, courant.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
+	id := publishJob(ctx, t, c)
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	check(t, courant.Work(working, c, "queue:q", func(handling context.Context, _ *text) error {
+		defer stop()
+		expectError(t, errorOf(c.Cancel(ctx, id)), nil)
+		<-handling.Done()
+		// The broker announces the cancel again for each extension of the ended delivery.
+		time.Sleep(time.Second)
+		return nil
+	}, courant.Lease(600*time.Millisecond)))
+	if len(log) != 1 {
+		t.Errorf("logged %d lines, want 1", len(log))
+	}
+}
+
 func TestACanceledJobHoldsItsKeyUntilItsHandlerReturns(t *testing.T) {
 	log := make(logLines, 100)
 	warnings := slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn})

@@ -28,9 +28,21 @@ type failureDetails struct {
 // encodeDetails returns the text that follows the reason for a handler's error.
 func encodeDetails(err error, duration time.Duration) string {
 	host, _ := os.Hostname()
+	// The broker drops details above 16 KiB, so this avoids the escapes that need six bytes.
+	stack := strings.Map(blankControl, renderStack(err))
+	var encoded strings.Builder
+	encoder := json.NewEncoder(&encoded)
+	encoder.SetEscapeHTML(false)
 	// Strings and numbers cannot fail.
-	encoded, _ := json.Marshal(failureDetails{renderStack(err), host, duration.Milliseconds()})
-	return detailsSeparator + string(encoded)
+	_ = encoder.Encode(failureDetails{stack, host, duration.Milliseconds()})
+	return detailsSeparator + strings.TrimSpace(encoded.String())
+}
+
+func blankControl(r rune) rune {
+	if r < ' ' && r != '\t' && r != '\n' {
+		return ' '
+	}
+	return r
 }
 
 // renderStack lists an error and its causes in at most stackMax bytes.

@@ -31,6 +31,9 @@ func TestAFailureHasDetailsOfLimitedSize(t *testing.T) {
 		"chain": {func() error { return long }, "a €", "caused by *fs.PathError: open a"},
 		"panic": {func() error { return panicAt(200) }, "panic: €", "courant_test.panicAt("},
 		"nil":   {func() error { return (*courant.RejectError)(nil) }, "the handler", "RejectError"},
+		// JSON can need six bytes for each of these characters.
+		"controls": {func() error { return errors.New(strings.Repeat("\x01", 5000)) }, "\x01", "…"},
+		"markup":   {func() error { return errors.New(strings.Repeat("<", 5000)) }, "<", "<…"},
 		"reject": {
 			func() error { return courant.Reject(missing) }, "open a", "errorString: file does not",
 		},

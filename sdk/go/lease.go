@@ -101,20 +101,20 @@ func (l *lease) lose() {
 	l.revoke(ErrLeaseLost)
 }
 
-// cancelJob handles a CANCELED frame, and reports whether the worker holds the job.
-func (w *worker) cancelJob(id MessageID) (isHeld bool) {
+// cancelJob handles a CANCELED frame, and reports whether it is the first one for a job that the
+// worker holds. The broker repeats the frame for each extension of a delivery that has ended.
+func (w *worker) cancelJob(id MessageID) (isFirst bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, leases := range [][]*lease{w.running, w.waiting} {
 		for _, l := range leases {
 			if l != nil && idOf(l.handle) == id && !l.acked {
-				isHeld = true
-				l.jobCanceled.Store(true)
+				isFirst = !l.jobCanceled.Swap(true)
 				l.revoke(ErrJobCanceled)
 			}
 		}
 	}
-	return isHeld
+	return isFirst
 }
 
 // forfeit makes the job run again, whatever its handler returns.

@@ -31,6 +31,18 @@ final class FailureTest extends WorkerCase
         self::assertStringNotContainsString('secret', $stack);
     }
 
+    public function testControlCharactersDoNotCostTheDetails(): void
+    {
+        $id = $this->publishJob();
+        $this->app->drain('queue:q', function (): void {
+            for ($error = null, $count = 0; $count < 4; $count++) {
+                $error = new \LogicException(str_repeat("\x01", 1000), 0, $error);
+            }
+            throw $error;
+        });
+        self::assertStringStartsWith('LogicException:  ', $this->awaitFailure($id)->stack);
+    }
+
     public function testAKilledChildHasAHostAndADuration(): void
     {
         $id = $this->publishJob();

@@ -51,6 +51,7 @@ def test_the_key_is_held_until_the_handler_ends(
     rig = Rig()
     if has_frame:
         cancel(rig)
+        cancel(rig)
         assert rig.job._cancellation == "the job was canceled"
         assert [each.levelname for each in caplog.records] == ["INFO"]
     for _ in range(8):
@@ -60,6 +61,16 @@ def test_the_key_is_held_until_the_handler_ends(
     rig.wait(2)
     assert rig.verdicts() == [(Verdict.SNOOZE, 1)]
     assert bool(rig.consumer._outcomes.remembered) != has_frame
+
+
+def test_a_handler_without_a_delivery_is_canceled() -> None:
+    rig = Rig()
+    rig.reconnect()
+    cancel(rig)
+    assert rig.job._cancellation == "the job was canceled"
+    rig.consumer.finish(rig.job, None)
+    assert rig.verdicts() == []
+    assert not rig.consumer._outcomes.remembered
 
 
 def test_the_timeout_releases_a_canceled_job_once() -> None:

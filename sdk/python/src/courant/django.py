@@ -64,7 +64,8 @@ def publish_on_commit(
     this publishes at once and raises the errors of `Client.publish`.
 
     Returns `key:KEY`, which `job_status`, `cancel` and `result` accept once the message is sent.
-    KEY is the `dedup` option, whose default here is a random key.
+    KEY is the `dedup` option, whose default here is a random key. After the queue's `dedup_window`,
+    or for a topic, it finds only a job that is still queued or has a stored result.
     """
     if (key := options.get("dedup")) is None:
         key = options["dedup"] = uuid.uuid4().hex

@@ -68,7 +68,8 @@ final class Details
             $parts[$index] = self::cut($parts[$index], intdiv($left, count($parts) - $done));
             $left -= strlen($parts[$index]);
         }
-        return implode(self::NEXT, $parts);
+        // JSON needs six bytes for a control character, and the broker drops details above 16 KiB.
+        return preg_replace('/[\x00-\x08\x0b-\x1f]/', ' ', implode(self::NEXT, $parts));
     }
 
     private static function describe(\Throwable $error): string

@@ -461,7 +461,9 @@ class Consumer:
 
     def _on_canceled(self, id: bytes) -> None:
         # A running job is not in `_held` during its commit, or after a rejected extension.
-        if (message := self.running.get(id)) and not message._is_committed:
+        message = self.running.get(id)
+        # The broker repeats the frame for each extension of a delivery that has ended.
+        if message and not message._is_committed and not message._is_job_canceled:
             logger.info("job %s of %s was canceled", message.id, self.spec.source)
             message._is_job_canceled = message._is_void = True
             self._cancel(message, CANCELED)
