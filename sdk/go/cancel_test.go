@@ -89,7 +89,10 @@ func TestACanceledJobHoldsItsKeyUntilItsHandlerReturns(t *testing.T) {
 		}
 		expectError(t, errorOf(c.Cancel(ctx, m.ID.String())), nil)
 		<-handling.Done()
-		expectError(t, context.Cause(handling), courant.ErrJobCanceled)
+		expectError(t, context.Cause(handling), courant.ErrLeaseLost)
+		if !m.IsCanceled() {
+			t.Error("the handler cannot tell the cancel from a lost lease")
+		}
 		// Without an extension, the broker frees the key after 10 seconds.
 		time.Sleep(11 * time.Second)
 		time.AfterFunc(7*time.Second, stop)

@@ -86,14 +86,7 @@ var (
 	ErrLeaseLost      = errors.New("the lease was lost, so the message is redelivered or was canceled")
 	ErrHandlerTimeout = errors.New("the handler ran for longer than its timeout")
 	ErrShutdown       = errors.New("the worker is shutting down")
-	// ErrJobCanceled follows [Client.Cancel]. It also matches ErrLeaseLost with [errors.Is].
-	ErrJobCanceled error = jobCanceledError{}
 )
-
-type jobCanceledError struct{}
-
-func (jobCanceledError) Error() string        { return "the job was canceled" }
-func (jobCanceledError) Is(target error) bool { return target == ErrLeaseLost }
 
 func invalid(format string, args ...any) error {
 	return fmt.Errorf("%w %w", ErrInvalid, fmt.Errorf(format, args...))

@@ -145,8 +145,8 @@ func (c *Client) JobFailures(
 
 // Cancel removes every copy of a job, frees its [Dedup] key, and reports whether there was a copy.
 // It takes the arguments of [Client.JobStatus]. The context of a running handler ends with the
-// cause [ErrJobCanceled], or within 5 seconds with [ErrLeaseLost] if the broker does not announce
-// the cancel. If the connection is lost before the reply, the error matches [ErrOutcomeUnknown].
+// cause [ErrLeaseLost], and [Message.IsCanceled] then reports true. If the connection is lost
+// before the reply, the error matches [ErrOutcomeUnknown].
 func (c *Client) Cancel(ctx context.Context, id string, options ...JobOption) (bool, error) {
 	var result struct{ Messages int64 }
 	err := c.admin(ctx, "cancel", jobRequest(id, options...), &result)
@@ -199,4 +199,10 @@ func (raw *rawStatus) convert() (JobStatus, error) {
 		status.Events = append(status.Events, each.JobEvent)
 	}
 	return status, nil
+}
+
+// IsCanceled reports whether the broker has announced that this job was canceled. A broker of
+// release 0.4.0 does not announce it.
+func (m *Message[T]) IsCanceled() bool {
+	return m.lease != nil && m.lease.jobCanceled.Load()
 }

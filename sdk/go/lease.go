@@ -76,12 +76,12 @@ func (l *lease) release(cause error) {
 
 // revoke cancels the handler of a lease that the broker has ended, or drops the job if it has not
 // started. The caller holds the worker's lock.
-func (l *lease) revoke(cause error) {
+func (l *lease) revoke() {
 	if l.cancel == nil && !l.released {
 		l.drop()
 	}
 	l.revoked = true
-	l.release(cause)
+	l.release(ErrLeaseLost)
 }
 
 // drop frees the prefetch slot and the ordering key of a canceled job. It is harmless if the lease
@@ -98,7 +98,7 @@ func (l *lease) drop() {
 func (l *lease) lose() {
 	l.worker.mu.Lock()
 	defer l.worker.mu.Unlock()
-	l.revoke(ErrLeaseLost)
+	l.revoke()
 }
 
 // cancelJob handles a CANCELED frame, and reports whether it is the first one for a job that the
@@ -110,7 +110,7 @@ func (w *worker) cancelJob(id MessageID) (isFirst bool) {
 		for _, l := range leases {
 			if l != nil && idOf(l.handle) == id && !l.acked {
 				isFirst = !l.jobCanceled.Swap(true)
-				l.revoke(ErrJobCanceled)
+				l.revoke()
 			}
 		}
 	}
@@ -337,7 +337,7 @@ func (w *worker) extended(
 	if r.count > 0 && r.index < len(batch) {
 		for i := r.index; i < min(r.index+r.count, len(batch)); i++ {
 			if batch[i].handle == handles[i] {
-				batch[i].revoke(ErrLeaseLost)
+				batch[i].revoke()
 			}
 		}
 		return false

@@ -24,8 +24,8 @@ const (
 //   - Any other error, a panic or [runtime.Goexit] nacks it. The retry delay comes from the queue's
 //     settings, or else starts at 1 second and doubles up to 5 minutes, with jitter.
 //
-// The worker cancels ctx with the cause [ErrJobCanceled], [ErrLeaseLost] or [ErrShutdown]. Its
-// deadline is that of [HandlerTimeout], and has the cause [ErrHandlerTimeout].
+// The worker cancels ctx with the cause [ErrLeaseLost] or [ErrShutdown]. Its deadline is that of
+// [HandlerTimeout], and has the cause [ErrHandlerTimeout].
 type Handler[T any] func(ctx context.Context, m *Message[T]) error
 
 // A RejectError makes a worker reject a message. See [Reject].

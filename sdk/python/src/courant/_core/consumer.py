@@ -222,7 +222,7 @@ class Consumer:
 
     def is_out_of_time(self, message: Message) -> bool:
         """Returns True after a cancel, the handler's timeout or the grace period of a shutdown."""
-        return self._is_grace_over or message in self._overdue or self.is_withdrawn(message)
+        return self._is_grace_over or message in self._overdue or message._is_job_canceled
 
     def is_withdrawn(self, message: Message) -> bool:
         """Returns True if the job was canceled, or the broker has rejected its extension."""
