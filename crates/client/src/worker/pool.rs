@@ -89,7 +89,7 @@ impl Running {
         self.task.abort();
     }
 
-    /// Cancels the handler, and keeps its delivery until it has stopped.
+    /// Cancels the handler, and keeps its delivery, if it has one, until it has stopped.
     fn revoke(&mut self) {
         self.revoked = self.held().cloned();
         self.cancel();
@@ -166,7 +166,12 @@ impl Pool {
         let is_it = |job: &Job| job.id() == Some(id) && Arc::ptr_eq(&job.origin, origin);
         let index = self.waiting.iter().position(is_it);
         let waiting = index.and_then(|index| self.waiting.remove(index));
-        let running = self.running.values_mut().find(|it| it.held().is_some_and(is_it));
+        let running = self.running.values_mut().find(|it| match &it.delivery {
+            Delivery::Held(job) => is_it(job),
+            // The job can be from an earlier subscription to the same queue.
+            Delivery::Awaited(_) => it.job.id() == Some(id) && it.job.origin.queue == origin.queue,
+            Delivery::Canceled(_) => false,
+        });
         if waiting.is_some() || running.is_some() {
             let (queue, id) = (origin.queue.as_deref(), tracing::field::display(id));
             tracing::info!(queue, id, "a job was canceled");

@@ -33,7 +33,9 @@ impl Reason {
 
     /// Takes the messages of an error and its sources, outermost first.
     pub(super) fn of_chain(causes: &[String]) -> Self {
-        let stack = shortened(causes.join("\nCaused by: "));
+        // JSON needs six bytes for a control character, and the broker drops details above 16 KiB.
+        let stack = shortened(causes.join("\nCaused by: "))
+            .replace(|it: char| it.is_control() && !matches!(it, '\t' | '\n'), " ");
         Self { text: causes.join(": "), stack, duration_ms: 0 }
     }
 
@@ -79,7 +81,13 @@ mod tests {
         assert_eq!(reason.encode(false), text);
         let stack = Failure::parse(details).unwrap().stack;
         assert!(stack.len() <= STACK_BYTES_MAX && stack.contains("é…é"), "{stack}");
-        assert!(stack.starts_with("cannot\u{1e}ship\nCaused by: é"), "{stack}");
+        assert!(stack.starts_with("cannot ship\nCaused by: é"), "{stack}");
         assert!(stack.ends_with("é\nCaused by: no stock"), "{stack}");
+    }
+
+    #[test]
+    fn control_characters_do_not_exceed_the_limit_of_details() {
+        let encoded = Reason::of_chain(&["\0".repeat(9000)]).encode(true);
+        assert!(encoded.len() <= 16 << 10, "{}", encoded.len());
     }
 }
