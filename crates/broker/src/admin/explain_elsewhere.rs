@@ -86,6 +86,9 @@ struct Drops {
     denied_user: Option<String>,
     key: Option<String>,
     is_from_schedule: bool,
+    /// The error that the publishers got, if the messages were not dropped silently.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    error: Option<Refusal>,
 }
 
 impl ShardSession {
@@ -96,14 +99,29 @@ impl ShardSession {
         let drops = drops.into_iter().filter(|it| view.sees_in(&it.namespace, &it.object));
         let drops = drops.filter(|it| it.denied_user.is_none() || view.sees_all());
         let drops = drops.map(|it| {
+            let error = Refusal::ALL.iter().copied().find(|error| error.name() == it.reason);
+            let error = error.filter(|_| it.is_rejected);
             let RecentDrops { object, count, denied_user, key, is_from_schedule, .. } = it;
             let (reason, age_ms) = (it.reason.to_owned(), now_ms.saturating_sub(it.last_ms));
-            Drops { object, reason, count, age_ms, denied_user, key, is_from_schedule }
+            Drops { object, reason, count, age_ms, denied_user, key, is_from_schedule, error }
         });
+        // Many clients declare a destination only after such an error.
+        let drops =
+            drops.filter(|it| !it.error.is_some_and(|error| self.now_exists(error, &it.object)));
         let sessions = view.sessions().filter_map(|it| self.explain_session(it));
-        let findings = sessions.take(STUCK_MAX + 1).collect();
+        let mut findings: Vec<_> = sessions.take(STUCK_MAX + 1).collect();
+        findings.extend(view.sees_all().then(|| self.explain_topics()).flatten());
         let stuck = view.stuck_elsewhere(|id| self.shard.lock().engine.namespace_name(id));
         Ok(Elsewhere { findings, drops: drops.collect(), stuck })
+    }
+
+    /// Returns true if an error has reported a destination as missing, and that exists now.
+    fn now_exists(&self, error: Refusal, name: &str) -> bool {
+        let engine = &self.shard.lock().engine;
+        match error {
+            Refusal::NoSuchQueue => engine.list_queue(self.id, name).is_ok(),
+            _ => error.is_missing() && engine.kind_unchecked(self.id, name).is_some(),
+        }
     }
 
     /// Describes an MQTT session that loses messages or hangs. One that only waits is normal.
@@ -124,7 +142,7 @@ impl ShardSession {
     }
 
     fn explain_drops(&self, drops: &Drops) -> Option<Finding> {
-        let Drops { reason, object, count, is_from_schedule, age_ms, denied_user, key } = drops;
+        let Drops { reason, object, count, is_from_schedule, age_ms, denied_user, key, .. } = drops;
         let (ago, is_rare) =
             (duration((*age_ms).max(1)), *count < REPEATS_MIN && !is_from_schedule);
         if let Some(user) = denied_user {
@@ -133,6 +151,16 @@ impl ShardSession {
                  lacks the {reason} permission. Add it to the user's role, or correct the client."
             );
             return (!is_rare).then(|| Finding::new(sentence, "courant role ls"));
+        }
+        if let Some(error) = drops.error {
+            let sentence = format!(
+                "{object}: {count} messages were rejected, the last one {ago} ago. The error was \
+                 {:?}.",
+                error.explain(object)
+            );
+            // The diagnosis of the schedule has the same cause.
+            return (*count >= REPEATS_MIN && !is_from_schedule)
+                .then(|| Finding::new(sentence, ""));
         }
         let (cause, command) = match &**reason {
             "unroutable" if is_rare => return None,

@@ -14,7 +14,7 @@ use crate::session::Session;
 use crate::session::local::ShardSession;
 use courant_engine::{
     Cause, DeadLetters, ExchangeKind, ListedQueue, MessageId, MessageState, QueueOwner, Refusal,
-    Repeated, ReturnCause, Unbound,
+    Repeated, ReturnCause, Unbound, dead_letter_queue,
 };
 
 impl Session {
@@ -119,9 +119,18 @@ impl ShardSession {
         Ok(all)
     }
 
-    /// Returns a finding if a subscriber's queue is cut off from its topic.
-    pub(super) fn explain_unbound(&self, Row { queue, .. }: &Row) -> Option<Finding> {
+    /// Returns a finding if a queue is cut off from its topic or its exchanges.
+    pub(super) fn explain_unbound(&self, row @ Row { queue, .. }: &Row) -> Option<Finding> {
         let name = queue.name.as_str();
+        if queue.unbound.is_none() && row.has_lost_bindings() {
+            let sentence = format!(
+                "The queue receives no messages, because it lost its last binding {} ago. Bind it \
+                 again, or stop its consumers.",
+                duration(row.trend.unbound_ms())
+            );
+            let command = format!("courant ls bindings {}", self.typed("queue", name));
+            return Some(Finding::new(sentence, command));
+        }
         let QueueOwner::Topic(topic) = queue.role.owner(name)? else { return None };
         let sentence = match queue.unbound? {
             Unbound::TopicDeleted => format!(
@@ -259,7 +268,8 @@ impl ShardSession {
         let cause = first.and_then(|it| LastDeath::read(&it.body)).map_or_default(|it| {
             let reason =
                 if it.error.is_empty() { String::new() } else { format!(": {:?}", it.error) };
-            format!(" The first is from queue {} ({}{reason}).", it.queue, it.cause)
+            let detour = self.missed_destination(&it.queue, name).unwrap_or_default();
+            format!(" The first is from queue {} ({}{reason}).{detour}", it.queue, it.cause)
         });
         let sentence = format!(
             "In the last {}, {published} dead letters have arrived, and {} wait.{cause} Fix their \
@@ -269,6 +279,16 @@ impl ShardSession {
         );
         let command = format!("courant dlq ls {}", self.typed("queue", name));
         Finding::new(sentence, self.if_readable(name, command))
+    }
+
+    /// Returns a sentence if the dead letters of `source` were meant for another place than `dead`.
+    fn missed_destination(&self, source: &str, dead: &str) -> Option<String> {
+        let policies = self.effective_queue(source).ok()?.policies;
+        let DeadLetters::To(place) = policies.dead_letters() else { return None };
+        let is_routed = place.starts_with("exchange:") || place.starts_with("topic:");
+        (is_routed && dead == dead_letter_queue(source)).then(|| {
+            format!(" They are kept here because {place} is missing or has no binding for them.")
+        })
     }
 
     fn hung_consumer(&self, row: &Row) -> String {
@@ -347,9 +367,20 @@ pub(super) fn losing(row: &Row, ms: u64, count: u64) -> String {
         Some(Cause::MaxAttempts) => "had reached max_attempts",
         _ => "was rejected by a consumer",
     };
+    let Rates { published, settled, .. } = row.growth();
+    let has_waited =
+        matches!(row.queue.failures.loss_cause, Some(Cause::Expired | Cause::Overflow));
+    let rates = if has_waited && settled > 0.0 && published > settled {
+        format!(
+            " The consumers are too slow: {published:.1} messages arrive per second, and they \
+             finish {settled:.1}. Add consumers, or make them faster."
+        )
+    } else {
+        String::new()
+    };
     format!(
         "Messages are being lost. In the last {}, {count} were discarded, and reached no \
-         dead-letter queue. The last one {cause}.",
+         dead-letter queue. The last one {cause}.{rates}",
         duration(ms)
     )
 }

@@ -37,7 +37,7 @@ impl Session {
                 // The scan finds the key on a node of an earlier release.
                 Err(Refusal::NotSupported) => {}
                 part => {
-                    found.extend(part.map_err(|it| Refused::about(it, only.unwrap_or_default()))?)
+                    found.extend(part.map_err(|it| Refused::about(it, only.unwrap_or_default()))?);
                 }
             }
         }

@@ -20,6 +20,7 @@ pub(crate) mod explain_elsewhere;
 mod explain_logins;
 pub(crate) mod explain_publishing;
 mod explain_push;
+mod explain_topics;
 mod explain_trouble;
 pub(crate) mod find;
 pub(crate) mod follow;

@@ -90,7 +90,7 @@ pub(crate) struct State {
 
 impl State {
     pub(crate) fn new(engine: Engine, history: History, applied_seq: u64) -> Self {
-        Self { engine, history, applied_seq, ..Self::default() }
+        Self { engine, applied_seq, history, ..Self::default() }
     }
 
     /// Registers the outbox of a session.

@@ -4,7 +4,7 @@
 //! lock. A background job writes the lines. The first event of a kind is logged at once, and later
 //! ones as a sum every [`PERIOD_MS`]. No event is left out of the counts in the log.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -23,6 +23,8 @@ const PERIOD_MS: u64 = 10_000;
 const LINES_MAX: usize = 100;
 /// How long `explain` reports drops after the last one.
 const RECENT_MS: u64 = 600_000;
+/// The most topics without subscribers that are kept for `explain`.
+const UNHEARD_MAX: usize = 32;
 /// The most labels that are accepted from other nodes.
 const LABELS_MAX: usize = 256;
 /// The most bytes of an object's name in a line.
@@ -103,12 +105,37 @@ pub(crate) struct RecentDrops {
     /// The routing key of an unroutable message.
     pub(crate) key: Option<String>,
     pub(crate) is_from_schedule: bool,
+    /// Whether the publishers got an error, whose name is `reason`.
+    pub(crate) is_rejected: bool,
     pub(crate) last_ms: u64,
+}
+
+impl RecentDrops {
+    fn new(reason: &'static str, party: &Party, object: &str, count: u64, last_ms: u64) -> Self {
+        Self {
+            reason,
+            namespace: party.namespace.clone(),
+            object: object[..object.floor_char_boundary(OBJECT_BYTES_MAX)].to_owned(),
+            count,
+            denied_user: None,
+            key: None,
+            is_from_schedule: party.protocol == "schedule",
+            is_rejected: false,
+            last_ms,
+        }
+    }
+
+    fn is_about(&self, other: &Self) -> bool {
+        (self.reason, &self.namespace, &self.object, &self.denied_user)
+            == (other.reason, &other.namespace, &other.object, &other.denied_user)
+    }
 }
 
 #[derive(Debug, Default)]
 struct Table {
     recent: Vec<RecentDrops>,
+    /// The namespaces and routing keys of topics without subscribers, the latest first.
+    unheard: VecDeque<(String, Vec<u8>, u64)>,
     totals: BTreeMap<Loss, u64>,
     lines: Vec<Line>,
     /// The events that found no free line, and when they are logged next.
@@ -121,31 +148,22 @@ impl Table {
     fn remember(&mut self, Line { loss, party, object, key, count, .. }: &Line, last_ms: u64) {
         let (Loss::Dropped { reason } | Loss::Denied { permission: reason, .. }) = *loss;
         let is_ordinary = ORDINARY.contains(&reason) && reason != "unroutable";
-        if party.protocol.is_empty() && reason != EXPIRED_QUEUE || is_ordinary {
+        if party.protocol.is_empty() || is_ordinary {
             return;
         }
-        let denied_user = matches!(loss, Loss::Denied { .. }).then(|| party.user.clone());
-        let is_same = |it: &mut RecentDrops| {
-            (it.reason, &it.namespace, &it.object) == (reason, &party.namespace, object)
-                && it.denied_user == denied_user
-        };
-        self.recent.retain(|it| last_ms.saturating_sub(it.last_ms) < RECENT_MS);
-        let count = count + self.recent.extract_if(.., is_same).map(|it| it.count).sum::<u64>();
-        let (namespace, object) = (party.namespace.clone(), object.clone());
-        let is_from_schedule = party.protocol == "schedule";
-        let key = Some(key.clone()).filter(|it| !it.is_empty());
+        self.add(RecentDrops {
+            denied_user: matches!(loss, Loss::Denied { .. }).then(|| party.user.clone()),
+            key: Some(key.clone()).filter(|it| !it.is_empty()),
+            ..RecentDrops::new(reason, party, object, *count, last_ms)
+        });
+    }
+
+    fn add(&mut self, mut new: RecentDrops) {
+        self.recent.retain(|it| new.last_ms.saturating_sub(it.last_ms) < RECENT_MS);
+        let is_same = |it: &mut RecentDrops| it.is_about(&new) && it.is_rejected == new.is_rejected;
+        new.count += self.recent.extract_if(.., is_same).map(|it| it.count).sum::<u64>();
         self.recent.truncate(LINES_MAX - 1);
-        let drops = RecentDrops {
-            reason,
-            namespace,
-            object,
-            count,
-            denied_user,
-            key,
-            is_from_schedule,
-            last_ms,
-        };
-        self.recent.insert(0, drops);
+        self.recent.insert(0, new);
     }
 }
 
@@ -243,9 +261,15 @@ impl Losses {
     /// Keeps the messages of an expired queue for `explain`. Its deletion counts and logs them.
     pub(crate) fn note_expired_queue(&self, namespace: &str, queue: &str, count: u64, now_ms: u64) {
         let party = Party { namespace: namespace.to_owned(), ..Party::default() };
-        let (loss, object) = (Loss::Dropped { reason: EXPIRED_QUEUE }, queue.to_owned());
-        let line = Line { loss, party, object, key: String::new(), count, next_ms: 0 };
-        self.lock().remember(&line, now_ms);
+        self.lock().add(RecentDrops::new(EXPIRED_QUEUE, &party, queue, count, now_ms));
+    }
+
+    /// Returns the routing keys of the topics that have lately reached nobody, with those times.
+    pub(crate) fn unheard(&self, namespace: &str, now_ms: u64) -> Vec<(Vec<u8>, u64)> {
+        let table = self.lock();
+        let all = table.unheard.iter();
+        let all = all.filter(|it| it.0 == namespace && now_ms.saturating_sub(it.2) < RECENT_MS);
+        all.map(|(_, key, at_ms)| (key.clone(), *at_ms)).collect()
     }
 
     /// Returns the number of events of each kind since the start.
@@ -255,8 +279,11 @@ impl Losses {
 
     /// Returns the drops that have been logged in the last minutes, the latest first.
     pub(crate) fn recent(&self, now_ms: u64) -> Vec<RecentDrops> {
-        let is_recent = |it: &&RecentDrops| now_ms.saturating_sub(it.last_ms) < RECENT_MS;
-        self.lock().recent.iter().filter(is_recent).cloned().collect()
+        let table = self.lock();
+        let all = table.recent.iter().filter(|it| now_ms.saturating_sub(it.last_ms) < RECENT_MS);
+        // A protocol that cannot report an error also counts the message as dropped.
+        let is_dropped = |it| all.clone().any(|other| !other.is_rejected && other.is_about(it));
+        all.clone().filter(|it| !it.is_rejected || !is_dropped(it)).cloned().collect()
     }
 
     /// Writes the log lines that are due. Call it without holding a lock.
@@ -358,6 +385,27 @@ impl Reporter {
         let key = String::from_utf8_lossy(&key[..key.len().min(OBJECT_BYTES_MAX)]);
         let loss = Loss::Dropped { reason: "unroutable" };
         self.losses.note_with_key(loss, &self.party, (object, &key), count);
+    }
+
+    /// Keeps rejected messages for `explain`. They are not lost, so nothing counts or logs them.
+    pub(crate) fn rejected(&self, refusal: Refusal, object: &str, count: u64, now_ms: u64) {
+        if !self.party.protocol.is_empty() {
+            let drops = RecentDrops::new(refusal.name(), &self.party, object, count, now_ms);
+            self.losses.lock().add(RecentDrops { is_rejected: true, ..drops });
+        }
+    }
+
+    /// Keeps the routing key of a topic without subscribers for `explain`.
+    #[cold]
+    pub(crate) fn unheard(&self, key: &[u8], now_ms: u64) {
+        let (namespace, table) = (&self.party.namespace, &mut *self.losses.lock());
+        let all = &mut table.unheard;
+        let known = all.iter().position(|it| it.1 == key && it.0 == *namespace);
+        let reused = all.remove(known.unwrap_or(UNHEARD_MAX - 1));
+        let (mut name, mut bytes, _) = reused.unwrap_or_default();
+        namespace.clone_into(&mut name);
+        key[..key.len().min(OBJECT_BYTES_MAX)].clone_into(&mut bytes);
+        all.push_front((name, bytes, now_ms));
     }
 
     /// Counts and logs a denial that the adapter has decided itself.

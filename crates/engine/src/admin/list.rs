@@ -252,6 +252,17 @@ impl Engine {
         Ok((found, None))
     }
 
+    /// Returns the ID of an exchange and its first binding keys. This checks no permission.
+    pub fn binding_keys(
+        &self,
+        session: SessionId,
+        exchange: &str,
+        count: usize,
+    ) -> Option<(ExchangeId, Vec<Key>)> {
+        let id = self.find_exchange(self.session(session).ok()?.namespace, exchange)?;
+        Some((id, self.bindings_behind(id, None, count).into_iter().map(|it| it.0).collect()))
+    }
+
     /// Returns true if a list of bindings may name their destination.
     fn is_listed(&self, session: SessionId, target: Target) -> bool {
         let Some(who) = self.volatile.sessions.get(session.0) else { return false };

@@ -56,11 +56,15 @@ impl Engine {
         queue.map_or_else(|| QueueRole::of_name(name), |it| self.role_of(it))
     }
 
+    pub(crate) fn has_binding(&self, queue: &Queue) -> bool {
+        let both = [&self.durable.bindings, &self.volatile.bindings];
+        both.iter().any(|all| all.leading_to(Target::Queue(queue.id)).next().is_some())
+    }
+
     /// Returns why a queue with this role is cut off from its topic, if it is.
     pub(crate) fn unbound(&self, queue: &Queue, role: QueueRole) -> Option<Unbound> {
         let QueueOwner::Topic(topic) = role.owner(queue.name.as_str())? else { return None };
-        let both = [&self.durable.bindings, &self.volatile.bindings];
-        if both.iter().any(|all| all.leading_to(Target::Queue(queue.id)).next().is_some()) {
+        if self.has_binding(queue) {
             return None;
         }
         Some(match (self.find_exchange(queue.namespace, topic), queue.topic_bytes) {

@@ -38,6 +38,8 @@ pub struct SampledQueue {
     pub role: QueueRole,
     /// Set for a subscriber's queue that has no binding.
     pub unbound: Option<Unbound>,
+    /// Whether it is durable and has a binding.
+    pub is_bound: bool,
     /// How it is doing.
     pub counts: QueueCounts,
     /// What it did.
@@ -167,6 +169,7 @@ impl Engine {
             name: queue.name.clone(),
             role,
             unbound: self.unbound(queue, role),
+            is_bound: queue.policies.durable && self.has_binding(queue),
             counts,
             totals: queue.totals,
             oldest: if has_waiting { queue.longest_waiting() } else { None },

@@ -40,7 +40,9 @@ pub(crate) struct Part {
 impl Part {
     pub(crate) fn new(keys: Vec<UsedKey>, page: u64) -> Self {
         let mut part = Self { page, ..Self::default() };
-        keys.iter().for_each(|key| part.cover(key));
+        for key in &keys {
+            part.cover(key);
+        }
         Self { keys: Arc::new(keys), ..part }
     }
 

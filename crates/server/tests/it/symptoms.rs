@@ -165,3 +165,69 @@ fn a_retry_loop_through_a_delay_queue_is_reported() {
         assert_eq!(said.contains(&format!("{id} is in a retry loop")), round == 12, "{said}");
     }
 }
+
+#[test]
+fn rejected_messages_are_reported_until_their_queue_exists() {
+    let broker = start();
+    let mut client = broker.client();
+    client.line("DECLARE queue:small max_message_bytes:100").unwrap();
+    for _ in 0..10 {
+        client.publish("queue:small", &[b'x'; 200]).unwrap_err();
+        client.publish("queue:missing", b"job").unwrap_err();
+    }
+    let said = explain_after(&broker, "20s");
+    assert!(said.starts_with("missing: 10 messages were rejected"), "{said}");
+    assert!(said.contains("the message is too large for queue small"), "{said}");
+    broker.done("declare queue missing");
+    assert!(broker.done("explain").starts_with("small: 10 messages were rejected"));
+}
+
+#[test]
+fn a_consumer_is_reported_whose_queue_has_lost_its_last_binding() {
+    let broker = start();
+    broker.done("declare exchange events --kind fanout");
+    broker.done("declare queue billing");
+    broker.done("bind exchange:events billing");
+    publish(&broker, 20, "exchange:events");
+    let mut worker = broker.client();
+    worker.line("SUB queue:billing").unwrap();
+    let handles: Vec<_> = (0..20).map(|_| worker.message().unwrap().handle.unwrap()).collect();
+    for handle in handles {
+        worker.line(&format!("ACK msg_id:{handle} confirm:synced")).unwrap();
+    }
+    assert!(explain_after(&broker, "2m").starts_with("No problems"));
+    broker.done("unbind exchange:events billing");
+    let said = explain_after(&broker, "2m");
+    assert!(said.starts_with("billing: The queue receives no messages, because it lost"), "{said}");
+    broker.done("bind exchange:events billing");
+    assert!(explain_after(&broker, "20s").starts_with("No problems"));
+}
+
+#[test]
+fn a_topic_without_subscribers_is_reported_only_if_it_looks_misspelled() {
+    let broker = Broker::launched(|it| it.mqtt().arguments(&["--test-mode"]));
+    let connect = |id: &str| {
+        let hello = Hello { id, is_clean: true, will: None, expiry_s: 0 };
+        Mqtt::open(broker.server().mqtt_address().unwrap(), Version::V311, &hello).unwrap().0
+    };
+    for (qos, filter, topic) in [(0, "sensors/+/temp", "sensor/1/temp"), (1, "doors/#", "Doors/1")]
+    {
+        let mut subscriber = connect("subscriber");
+        subscriber.subscribe(filter, qos).unwrap();
+        connect("first").publish_acked(("sensors/1/humidity", "50"), false, &[]).unwrap();
+        assert!(explain_after(&broker, "20s").starts_with("No problems"));
+        connect("second").publish_acked((topic, "20"), false, &[]).unwrap();
+        let said = explain_after(&broker, "20s");
+        assert!(said.contains(&format!("{topic:?} reach no")) && said.contains(filter), "{said}");
+    }
+}
+
+#[test]
+fn a_paused_queue_shows_the_age_of_its_messages() {
+    let broker = start();
+    broker.done("declare queue invoices");
+    broker.done("pause invoices");
+    publish(&broker, 3, "invoices");
+    let said = explain_after(&broker, "1h");
+    assert!(said.contains("has waited 60 minutes"), "{said}");
+}

@@ -177,7 +177,8 @@ impl Failure {
             stack.push('…');
             stack.shrink_to_fit();
         }
-        host = host[..host.floor_char_boundary(255)].to_owned();
+        host.truncate(host.floor_char_boundary(255));
+        host.shrink_to_fit();
         Some(Self { stack, host, duration_ms, ..Self::default() })
     }
 }

@@ -306,6 +306,8 @@ mod tests {
         let (mut out, id) = (Vec::new(), crate::MessageId { shard: 0, seq: 0x0102 });
         canceled(&mut out, 7, id);
         assert_eq!(out, b"\x8c\0\0\0\x0e\0\0\0\x07\0\0\0\0\0\0\0\0\x01\x02");
-        assert_eq!((decode_canceled(&out), decode_canceled(&out[..18])), (Some((7, id)), None));
+        assert_eq!(decode_canceled(&out), Some((7, id)));
+        out.pop();
+        assert_eq!(decode_canceled(&out), None);
     }
 }

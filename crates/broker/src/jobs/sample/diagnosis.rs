@@ -95,7 +95,7 @@ impl Row {
         let is_unbound = match queue.unbound {
             Some(Unbound::BindingLost) => true,
             Some(Unbound::TopicDeleted) => has_consumers && counts.bytes == 0,
-            Some(Unbound::NameOnly) | None => false,
+            Some(Unbound::NameOnly) | None => has_consumers && self.has_lost_bindings(),
         };
         let is_losing = self.losses().is_some() || self.constant_key().is_some();
         let all = [
@@ -114,6 +114,11 @@ impl Row {
             has_dead_letters.then_some(Trouble::DeadLetters),
         ];
         all.into_iter().flatten()
+    }
+
+    /// Returns true if a flow of messages has ended with the removal of the last binding.
+    pub(crate) fn has_lost_bindings(&self) -> bool {
+        self.queue.totals.published >= KNOWN_ACKS_MIN && self.trend.unbound_ms() >= MINUTE_MS
     }
 
     /// Returns the outcomes of a period in which too many messages were discarded.

@@ -102,6 +102,8 @@ pub(crate) struct Trend {
     /// The last time at which the holder of the oldest unacked message changed or finished one.
     held_ms: u64,
     visits: Visits,
+    /// When the queue lost its last binding, if no message has arrived since.
+    unbound_ms: Option<u64>,
     /// The rounds with deliveries, the time of the last one, and the delayed messages at that time.
     pub(super) delivering_rounds: u32,
     delivered_ms: u64,
@@ -172,6 +174,9 @@ impl Trend {
             self.delivering_rounds = self.delivering_rounds.saturating_add(1);
             (self.delivered_ms, self.delayed_then) = (now_ms, queue.counts.delayed);
         }
+        if before.is_bound != queue.is_bound || before.totals.published != queue.totals.published {
+            self.unbound_ms = (before.is_bound && !queue.is_bound).then_some(now_ms);
+        }
         self.visits.note((before, queue), now_ms);
         if before.oldest != queue.oldest || queue.is_paused {
             self.advanced_ms = now_ms;
@@ -214,6 +219,11 @@ impl Trend {
     /// Returns for how long nothing has been delivered, even if nothing was ready.
     pub(crate) fn idle_ms(&self) -> u64 {
         self.since(self.delivered_ms)
+    }
+
+    /// Returns for how long the queue has had neither a binding nor a new message.
+    pub(crate) fn unbound_ms(&self) -> u64 {
+        self.unbound_ms.map_or(0, |it| self.since(it))
     }
 
     /// Returns for how long one of several consumers has finished nothing.
@@ -269,9 +279,10 @@ impl Row {
         Rates::between(&Totals::default(), &totals, ms)
     }
 
-    /// Returns for how long the oldest message has waited for a consumer. A delay or a pause does
-    /// not count, as far as the samples show it.
+    /// Returns for how long the oldest message has waited for a consumer. A delay or a pause that
+    /// has ended does not count, as far as the samples show it.
     pub(crate) fn wait_ms(&self) -> u64 {
-        self.since.map_or(0, |it| self.trend.since(it.0.max(self.trend.waiting_since_ms)))
+        let start_ms = if self.queue.is_paused { 0 } else { self.trend.waiting_since_ms };
+        self.since.map_or(0, |it| self.trend.since(it.0.max(start_ms)))
     }
 }

@@ -10,8 +10,13 @@ use super::publish::{Backpressure, DestinationId, Outgoing, PublishBuffers, Publ
 use super::way::Share;
 use crate::delivery::fan_out::{Run, fan_out, find_lagging};
 use crate::delivery::outlet::LiveMessage;
+use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::{Engine, Refusal};
 use std::sync::Arc;
+
+/// `explain` gets one in so many of the topics without subscribers. A prime is unlikely to fit the
+/// cycle in which a client publishes to its topics.
+const UNHEARD_STRIDE: u32 = 17;
 
 impl ShardSession {
     /// Refreshes a destination's route and live subscribers. Reading them under one lock ensures
@@ -92,6 +97,11 @@ impl ShardSession {
                     if count > 0 {
                         self.reporter.unroutable(known.name(), text.key(), count);
                     }
+                } else if !is_kept && text.exchange() == ALL_TOPICS.as_bytes() {
+                    if self.unheard.is_multiple_of(UNHEARD_STRIDE) {
+                        self.reporter.unheard(text.key(), self.shard.clock.now_ms());
+                    }
+                    self.unheard = self.unheard.wrapping_add(1);
                 }
                 continue;
             }

@@ -91,6 +91,8 @@ pub(crate) struct ShardSession {
     pub(crate) account: Arc<Account>,
     /// Whether the session has published anything.
     pub(crate) is_publisher: bool,
+    /// The number of runs of messages whose topic had no subscriber.
+    unheard: u32,
     /// The wait for queue capacity, if a message is blocked.
     pub(crate) hold: Option<Hold>,
     /// Set if the session's publishes and acks arrive in one stream.
@@ -138,6 +140,7 @@ impl ShardSession {
             waits_for: None,
             account,
             is_publisher: false,
+            unheard: 0,
             hold: None,
             confirms: None,
             linked_stake: Stake::Nothing,

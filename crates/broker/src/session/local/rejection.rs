@@ -8,6 +8,18 @@ use crate::error::Refused;
 use crate::message::destination::bound_queue_problem;
 use courant_engine::{Denial, Refusal};
 
+/// The errors for published messages that no queue's diagnosis shows.
+const MISTAKES: [Refusal; 8] = [
+    Refusal::NoSuchQueue,
+    Refusal::NoSuchTopic,
+    Refusal::NoSuchExchange,
+    Refusal::MessageTooLarge,
+    Refusal::MessageTooLargeForQueue,
+    Refusal::TooManyTargets,
+    Refusal::BadDeliveryTime,
+    Refusal::NamespaceQuota,
+];
+
 impl ShardSession {
     /// Returns the error text for a published message that was rejected.
     pub(crate) fn rejection(&self, to: DestinationId, refusal: Refusal) -> Refused {
@@ -91,6 +103,23 @@ impl ShardSession {
                 self.reporter.count(denial, run.len() as u64);
                 self.reporter.last.set(Denial { is_reported: true, ..Denial::clone(denial) });
             }
+        }
+    }
+
+    /// Keeps the messages of a batch for `explain`, if they cannot succeed without a change.
+    #[cold]
+    pub(crate) fn report_mistakes(
+        &self,
+        batch: &[Outgoing<'_>],
+        outcomes: &[Result<Published, Refusal>],
+    ) {
+        let all =
+            batch.iter().zip(outcomes).filter_map(|(it, result)| Some((it.to, result.err()?)));
+        let all: Vec<_> = all.filter(|(_, refusal)| MISTAKES.contains(refusal)).collect();
+        for run in all.chunk_by(PartialEq::eq) {
+            let (to, refusal) = run[0];
+            let object = self.known.get(to.0 as usize).map_or("", |route| route.object());
+            self.reporter.rejected(refusal, object, run.len() as u64, self.now_ms());
         }
     }
 

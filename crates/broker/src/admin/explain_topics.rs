@@ -1,0 +1,111 @@
+//! Finds topics that look misspelled. A topic without subscribers is normal, so one is reported
+//! only if a subscriber's filter almost matches it.
+
+use crate::admin::explain::{Finding, duration};
+use crate::session::local::ShardSession;
+use courant_engine::exchange::{ALL_TOPICS, Key};
+
+/// The most filters of live subscribers, and of queues, that are compared.
+const FILTERS_MAX: usize = 1000;
+/// Shorter levels are too often similar by chance.
+const LEVEL_BYTES_MIN: usize = 4;
+
+impl ShardSession {
+    /// Describes the latest of the topics that have narrowly missed a filter.
+    pub(super) fn explain_topics(&self) -> Option<Finding> {
+        let now_ms = self.now_ms();
+        let unheard = self.shard.losses.unheard(&self.reporter.party.namespace, now_ms);
+        let filters = if unheard.is_empty() { return None } else { self.topic_filters() };
+        unheard.into_iter().find_map(|(topic, at_ms)| {
+            let (key, filters) = (levels(&topic), filters.iter());
+            if filters.clone().any(|it| matches(&levels(it), &key, PartialEq::eq)) {
+                return None;
+            }
+            let filter = filters.clone().find(|it| is_near(&levels(it), &key))?;
+            let sentence = format!(
+                "Messages to topic {:?} reach no subscriber, most recently {} ago. A subscriber \
+                 has the similar filter {:?}. Check the spelling of both.",
+                as_mqtt(&topic),
+                duration(now_ms.saturating_sub(at_ms).max(1)),
+                as_mqtt(filter).replace('*', "+"),
+            );
+            Some(Finding::new(sentence, "courant ls consumers"))
+        })
+    }
+
+    fn topic_filters(&self) -> Vec<Key> {
+        let live = self.shard.router.after(None, FILTERS_MAX);
+        let engine = &self.shard.lock().engine;
+        let Some((topics, mut all)) = engine.binding_keys(self.id, ALL_TOPICS, FILTERS_MAX) else {
+            return Vec::new();
+        };
+        all.extend(live.into_iter().filter(|it| it.exchange == topics).map(|it| it.key));
+        all
+    }
+}
+
+fn as_mqtt(key: &[u8]) -> String {
+    let mut topic = Vec::new();
+    courant_wire::mqtt::request::swap(key, &mut topic);
+    String::from_utf8_lossy(&topic).into_owned()
+}
+
+fn levels(key: &[u8]) -> Vec<&[u8]> {
+    key.split(|it| *it == b'.').collect()
+}
+
+/// Matches a key against a filter. A `#` counts only at the end, as in MQTT.
+fn matches(filter: &[&[u8]], key: &[&[u8]], is_same: fn(&[u8], &[u8]) -> bool) -> bool {
+    let (filter, is_open) = match filter {
+        [start @ .., b"#" | b">"] => (start, true),
+        _ => (filter, false),
+    };
+    (key.len() == filter.len() || is_open && key.len() > filter.len())
+        && filter.iter().zip(key).all(|(one, other)| *one == b"*" || is_same(one, other))
+}
+
+/// Returns true if a key would match but for typing errors, empty levels or one leading level.
+fn is_near(filter: &[&[u8]], key: &[&[u8]]) -> bool {
+    let [filter, key] =
+        [filter, key].map(|it| it.iter().copied().filter(|it| !it.is_empty()).collect::<Vec<_>>());
+    let names = |it: &[&[u8]]| it.first().is_some_and(|it| it.len() >= LEVEL_BYTES_MIN);
+    let (Some(filter_rest), Some(key_rest)) = (filter.get(1..), key.get(1..)) else { return false };
+    matches(&filter, &key, is_similar)
+        || names(&filter) && matches(&filter, key_rest, PartialEq::eq)
+        || names(filter_rest) && matches(filter_rest, &key, PartialEq::eq)
+}
+
+/// Allows another case, or one letter that is missing or swapped with the next. A different letter
+/// or digit usually names another device.
+fn is_similar(one: &[u8], other: &[u8]) -> bool {
+    let (short, long) = if one.len() <= other.len() { (one, other) } else { (other, one) };
+    let same = short.iter().zip(long).take_while(|(a, b)| a.eq_ignore_ascii_case(b)).count();
+    match (&short[same..], &long[same..]) {
+        ([], []) => true,
+        _ if long.len() < LEVEL_BYTES_MIN => false,
+        (rest, [extra, after @ ..]) if rest == after => extra.is_ascii_alphabetic(),
+        ([a, b, rest @ ..], [c, d, after @ ..]) => {
+            (a, b, rest) == (d, c, after) && a.is_ascii_alphabetic() && b.is_ascii_alphabetic()
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mistakes_are_near_but_other_devices_are_not() {
+        let is_near =
+            |filter: &str, key: &str| is_near(&levels(filter.as_bytes()), &levels(key.as_bytes()));
+        for key in ["sensor.1.temp", "Sensors.1.temp", ".sensors.1.temp", "sensors.1.tmep"] {
+            assert!(is_near("sensors.*.temp", key), "{key}");
+        }
+        assert!(is_near("sensors.#", "v2.sensors.1") && is_near("v2.sensors.#", "sensors.1"));
+        for key in ["room_b.temp", "room_a1.temp", "room_a.humidity", "room_a.temp.max", ""] {
+            assert!(!is_near("room_a.temp", key), "{key}");
+        }
+        assert!(!is_near("commands.#", "status.1") && !is_near("commands.*", "status"));
+    }
+}
