@@ -1,46 +1,59 @@
-//! Finds topics that look misspelled. A topic without subscribers is normal, so one is reported
-//! only if a subscriber's filter almost matches it.
+//! Finds MQTT topics whose messages are lost. A topic without subscribers is normal, so one is
+//! reported only if a subscriber at QoS 1 or 2 has left it, or a filter almost matches it.
 
 use crate::admin::explain::{Finding, duration};
 use crate::session::local::ShardSession;
-use courant_engine::exchange::{ALL_TOPICS, Key};
+use courant_engine::exchange::ALL_TOPICS;
+use std::ops::Range;
 
 /// The most filters of live subscribers, and of queues, that are compared.
 const FILTERS_MAX: usize = 1000;
+/// The time after the end of a session in which its topics are reported.
+const DEPARTED_MS: Range<u64> = 60_000..3_600_000;
 /// Shorter levels are too often similar by chance.
 const LEVEL_BYTES_MIN: usize = 4;
 
 impl ShardSession {
-    /// Describes the latest of the topics that have narrowly missed a filter.
+    /// Describes the latest of the topics that should have had a subscriber.
     pub(super) fn explain_topics(&self) -> Option<Finding> {
         let now_ms = self.now_ms();
         let unheard = self.shard.losses.unheard(&self.reporter.party.namespace, now_ms);
-        let filters = if unheard.is_empty() { return None } else { self.topic_filters() };
+        unheard.first()?;
+        let live = self.shard.router.after(None, FILTERS_MAX);
+        let state = self.shard.lock();
+        let (topics, mut filters) = state.engine.binding_keys(self.id, ALL_TOPICS, FILTERS_MAX)?;
+        let mut departed = state.engine.departed_from(topics);
+        drop(state);
+        filters.extend(live.into_iter().filter(|it| it.exchange == topics).map(|it| it.key));
+        // A reconnect is no departure, and after a long time, neither is a viewer that has left.
+        departed.retain(|it| DEPARTED_MS.contains(&now_ms.saturating_sub(it.1)));
+        let ago = |ms: u64| duration(now_ms.saturating_sub(ms).max(1));
+        let shown = |filter: &[u8]| as_mqtt(filter).replace('*', "+");
         unheard.into_iter().find_map(|(topic, at_ms)| {
-            let (key, filters) = (levels(&topic), filters.iter());
-            if filters.clone().any(|it| matches(&levels(it), &key, PartialEq::eq)) {
+            let key = levels(&topic);
+            let is_match = |filter: &[u8]| matches(&levels(filter), &key, PartialEq::eq);
+            if filters.iter().any(|it| is_match(it)) {
                 return None;
             }
-            let filter = filters.clone().find(|it| is_near(&levels(it), &key))?;
+            let cause = match departed.iter().find(|it| is_match(&it.0) && it.1 <= at_ms) {
+                Some((filter, left_ms)) => format!(
+                    "The session that had the filter {:?} ended {} ago. Restart that client, and \
+                     give it a persistent session.",
+                    shown(filter),
+                    ago(*left_ms)
+                ),
+                None => format!(
+                    "A subscriber has the similar filter {:?}. Check the spelling of both.",
+                    shown(filters.iter().find(|it| is_near(&levels(it), &key))?)
+                ),
+            };
             let sentence = format!(
-                "Messages to topic {:?} reach no subscriber, most recently {} ago. A subscriber \
-                 has the similar filter {:?}. Check the spelling of both.",
+                "Messages to topic {:?} reach no subscriber, most recently {} ago. {cause}",
                 as_mqtt(&topic),
-                duration(now_ms.saturating_sub(at_ms).max(1)),
-                as_mqtt(filter).replace('*', "+"),
+                ago(at_ms)
             );
             Some(Finding::new(sentence, "courant ls consumers"))
         })
-    }
-
-    fn topic_filters(&self) -> Vec<Key> {
-        let live = self.shard.router.after(None, FILTERS_MAX);
-        let engine = &self.shard.lock().engine;
-        let Some((topics, mut all)) = engine.binding_keys(self.id, ALL_TOPICS, FILTERS_MAX) else {
-            return Vec::new();
-        };
-        all.extend(live.into_iter().filter(|it| it.exchange == topics).map(|it| it.key));
-        all
     }
 }
 

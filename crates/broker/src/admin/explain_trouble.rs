@@ -378,8 +378,9 @@ pub(super) fn losing(row: &Row, ms: u64, count: u64) -> String {
     } else {
         String::new()
     };
+    let are = if row.recent().discarded > 0 { "are being" } else { "have been" };
     format!(
-        "Messages are being lost. In the last {}, {count} were discarded, and reached no \
+        "Messages {are} lost. In the last {}, {count} were discarded, and reached no \
          dead-letter queue. The last one {cause}.{rates}",
         duration(ms)
     )

@@ -21,7 +21,7 @@ use crate::server::{Launch, Server};
 
 /// The number of jobs with each outcome.
 const JOBS: usize = 20;
-const CPU_MAX: Duration = Duration::from_millis(10);
+const CPU_MS_MAX: f64 = 10.0;
 const RESIDENT_BYTES_MAX: u64 = 150 << 20;
 
 /// What to do.
@@ -57,9 +57,9 @@ pub fn run(plan: &Plan, folder: &Path, progress: &ProgressBar) -> Result<Figures
         fill(&mut client, (others, jobs[0][0]), plan.messages, progress)?;
         server.kill()?;
         let server = launch.start()?;
-        let limit = (others != Others::ScatteredResults).then_some(CPU_MAX);
+        let limit = (others != Others::ScatteredResults).then_some(CPU_MS_MAX);
         for (request, time) in measure(&server, &jobs)? {
-            figures.time(format!("{name}: CPU time of {request}"), time, limit);
+            figures.add(format!("{name}: {request}"), time.as_secs_f64() * 1000.0, "ms", limit);
         }
         let resident = server.resident_bytes()?;
         figures.bytes(format!("{name}: resident"), resident, Some(RESIDENT_BYTES_MAX));

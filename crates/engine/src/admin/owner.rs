@@ -4,7 +4,7 @@ use super::sample::POLLED_WITHIN_MS;
 use crate::delivery::Cause;
 use crate::effect::{Cancelled, Effects};
 use crate::engine::Engine;
-use crate::exchange::{ALL_TOPICS, BindTo, Exchange, Target};
+use crate::exchange::{ALL_TOPICS, BindTo, Exchange, Key, Target};
 use crate::id::{SessionId, SubscriptionId};
 use crate::internal::role::{
     QueueOwner, QueueRole, results_queue, subscriber_name, subscriber_queue,
@@ -59,6 +59,29 @@ impl Engine {
     pub(crate) fn has_binding(&self, queue: &Queue) -> bool {
         let both = [&self.durable.bindings, &self.volatile.bindings];
         both.iter().any(|all| all.leading_to(Target::Queue(queue.id)).next().is_some())
+    }
+
+    /// Keeps the filters of an MQTT session's queue that is being deleted.
+    pub(crate) fn note_departure(&mut self, queue: &Queue) {
+        const ACKS_MIN: u64 = 20;
+        const FILTERS_MAX: usize = 32;
+        let owner = self.role_of(queue).owner(queue.name.as_str());
+        if queue.totals.acked < ACKS_MIN || !matches!(owner, Some(QueueOwner::MqttClient(_))) {
+            return;
+        }
+        let volatile = &mut self.volatile;
+        let both = [&self.durable.bindings, &volatile.bindings];
+        let filters = both.into_iter().flat_map(|all| all.leading_to(Target::Queue(queue.id)));
+        for (exchange, key) in filters.take(FILTERS_MAX) {
+            volatile.departed.truncate(FILTERS_MAX - 1);
+            volatile.departed.push_front((exchange, key.clone(), volatile.now_ms));
+        }
+    }
+
+    /// Returns the binding keys of the MQTT sessions that have last ended, and those times.
+    pub fn departed_from(&self, exchange: ExchangeId) -> Vec<(Key, u64)> {
+        let all = self.volatile.departed.iter().filter(|it| it.0 == exchange);
+        all.map(|(_, key, at_ms)| (key.clone(), *at_ms)).collect()
     }
 
     /// Returns why a queue with this role is cut off from its topic, if it is.

@@ -399,6 +399,7 @@ impl Engine {
     /// Takes a queue out: its subscriptions end, and their open deliveries.
     pub(crate) fn take_queue(&mut self, id: QueueId, effects: &mut Effects) -> Option<Queue> {
         let queue = self.queues.remove(id)?;
+        self.note_departure(&queue);
         self.volatile.usage.queues.remove(&queue.namespace, 1);
         self.volatile.workers.retain(|_, worker| worker.task.queue != id);
         if let Some(owner) = queue.owner.and_then(|owner| self.volatile.sessions.get_mut(owner))

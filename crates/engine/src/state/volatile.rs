@@ -21,7 +21,7 @@ use crate::state::routing_table::{RoutingItem, RoutingTable};
 use crate::state::session::Session;
 use crate::state::subscription::Subscription;
 use crate::state::task::Worker;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// What is left of a long durable queue that is gone: to be dropped where nobody waits.
@@ -94,6 +94,8 @@ pub(crate) struct VolatileState {
     pub(crate) unused_exchanges: BTreeSet<ExchangeId>,
     /// The exchanges from which a durable queue has lost its binding since the start.
     pub(crate) deserted: BTreeSet<ExchangeId>,
+    /// The filters of the last MQTT sessions that have ended after real work, and those times.
+    pub(crate) departed: VecDeque<(ExchangeId, Key, u64)>,
     /// What namespaces and users take up.
     pub(crate) usage: Usage,
     /// Deduplication keys that no record says anything of.

@@ -2,7 +2,7 @@
 
 use courant_e2e::broker::{Broker, until};
 use courant_e2e::mqtt::{Hello, Mqtt};
-use courant_wire::mqtt::Version;
+use courant_wire::mqtt::{PacketKind, Version};
 
 fn start() -> Broker {
     Broker::launched(|it| it.arguments(&["--test-mode"]))
@@ -230,4 +230,29 @@ fn a_paused_queue_shows_the_age_of_its_messages() {
     publish(&broker, 3, "invoices");
     let said = explain_after(&broker, "1h");
     assert!(said.contains("has waited 60 minutes"), "{said}");
+}
+
+#[test]
+fn a_topic_is_reported_for_an_hour_after_its_reliable_subscriber_has_left() {
+    let broker = Broker::launched(|it| it.mqtt().arguments(&["--test-mode"]));
+    let connect = |id: &str| {
+        let hello = Hello { id, is_clean: true, will: None, expiry_s: 0 };
+        Mqtt::open(broker.server().mqtt_address().unwrap(), Version::V311, &hello).unwrap().0
+    };
+    let send = || connect("device").publish_acked(("sensors/1", "20"), false, &[]).unwrap();
+    let mut backend = connect("backend");
+    backend.subscribe("sensors/#", 1).unwrap();
+    for _ in 0..25 {
+        send();
+        let id = backend.message().unwrap().id;
+        backend.answer(PacketKind::PubAck, id).unwrap();
+    }
+    backend.disconnect().unwrap();
+    until("the session has ended", || !broker.done("ls consumers").contains("backend"));
+    for (time, is_reported) in [("2m", true), ("1h", false)] {
+        explain_after(&broker, time);
+        send();
+        let said = broker.done("explain");
+        assert_eq!(said.contains(r#"the filter "sensors/#" ended"#), is_reported, "{said}");
+    }
 }

@@ -137,6 +137,11 @@ const TIMED: &[Step] = &[
         run: |_| campaign("backlog --messages 500000"),
     },
     Step {
+        name: "lookups",
+        about: "status, cancel and result beside a million messages",
+        run: |_| campaign("lookups"),
+    },
+    Step {
         name: "waiting",
         about: "10 million messages in each state, under a memory cap",
         // Scattered delays miss their goal of 2, so this limit only detects regressions.

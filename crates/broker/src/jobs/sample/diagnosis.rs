@@ -124,7 +124,7 @@ impl Row {
     /// Returns the outcomes of a period in which too many messages were discarded.
     pub(crate) fn losses(&self) -> Option<Outcomes> {
         let is_lossy = |it: &Outcomes| it.discarded >= 5 && it.discarded * 10 >= it.acked;
-        [self.recent(), self.lately()].into_iter().find(is_lossy)
+        [self.lately(), self.recent()].into_iter().find(is_lossy)
     }
 
     fn is_growing(&self) -> bool {
