@@ -238,7 +238,7 @@ impl ShardSession {
             let has_ready = waiting.iter().any(|message| message.state == MessageState::Ready);
             let mut sentence =
                 format!("The next messages are blocked. Each is {}.", held_up(queue));
-            if self.shard.lock().engine.canceled_with_keys(sampled.id) > 0 {
+            if self.shard.lock().engine.has_canceled_key_holder(sampled.id) {
                 sentence.push_str(" A consumer still holds a canceled one, and has not responded.");
             }
             return (!has_ready && !waiting.is_empty()).then(|| Finding::new(sentence, states));

@@ -99,9 +99,7 @@ impl ShardSession {
         let drops = drops.into_iter().filter(|it| view.sees_in(&it.namespace, &it.object));
         let drops = drops.filter(|it| it.denied_user.is_none() || view.sees_all());
         let drops = drops.map(|it| {
-            let error = Refusal::ALL.iter().copied().find(|error| error.name() == it.reason);
-            let error = error.filter(|_| it.is_rejected);
-            let RecentDrops { object, count, denied_user, key, is_from_schedule, .. } = it;
+            let RecentDrops { object, count, denied_user, key, is_from_schedule, error, .. } = it;
             let (reason, age_ms) = (it.reason.to_owned(), now_ms.saturating_sub(it.last_ms));
             Drops { object, reason, count, age_ms, denied_user, key, is_from_schedule, error }
         });

@@ -1,5 +1,5 @@
 //! Finds MQTT topics whose messages are lost. A topic without subscribers is normal, so one is
-//! reported only if a subscriber at QoS 1 or 2 has left it, or a filter almost matches it.
+//! reported only if a subscriber with acks has left it, or a filter almost matches it.
 
 use crate::admin::explain::{Finding, duration};
 use crate::session::local::ShardSession;
@@ -24,10 +24,13 @@ impl ShardSession {
         let (topics, mut filters) = state.engine.binding_keys(self.id, ALL_TOPICS, FILTERS_MAX)?;
         let mut departed = state.engine.departed_from(topics);
         drop(state);
+        // The subscriber may have come back, and be beyond the end of a list.
+        if live.len().max(filters.len()) >= FILTERS_MAX {
+            departed.clear();
+        }
         filters.extend(live.into_iter().filter(|it| it.exchange == topics).map(|it| it.key));
         // A reconnect is no departure, and after a long time, neither is a viewer that has left.
         departed.retain(|it| DEPARTED_MS.contains(&now_ms.saturating_sub(it.1)));
-        let ago = |ms: u64| duration(now_ms.saturating_sub(ms).max(1));
         let shown = |filter: &[u8]| as_mqtt(filter).replace('*', "+");
         unheard.into_iter().find_map(|(topic, at_ms)| {
             let key = levels(&topic);
@@ -40,7 +43,7 @@ impl ShardSession {
                     "The session that had the filter {:?} ended {} ago. Restart that client, and \
                      give it a persistent session.",
                     shown(filter),
-                    ago(*left_ms)
+                    duration(now_ms - left_ms)
                 ),
                 None => format!(
                     "A subscriber has the similar filter {:?}. Check the spelling of both.",
@@ -48,9 +51,8 @@ impl ShardSession {
                 ),
             };
             let sentence = format!(
-                "Messages to topic {:?} reach no subscriber, most recently {} ago. {cause}",
-                as_mqtt(&topic),
-                ago(at_ms)
+                "Messages to topics such as {:?} reach no subscriber. {cause}",
+                as_mqtt(&topic)
             );
             Some(Finding::new(sentence, "courant ls consumers"))
         })

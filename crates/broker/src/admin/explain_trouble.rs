@@ -193,8 +193,9 @@ impl ShardSession {
             Trouble::Discarding => match row.constant_key() {
                 Some(it) => format!(
                     "Messages are being lost. {} different ones had the same deduplication key, \
-                     and were discarded as duplicates. Give each message its own key.",
-                    it.count + 1
+                     and were discarded as duplicates. Give each message its own key.{}",
+                    it.count + 1,
+                    row.losses().map_or_default(|_| format!(" {}", losing(row, ms, discarded)))
                 ),
                 None => losing(row, ms, discarded),
             },

@@ -220,13 +220,12 @@ impl Session {
             if is_cancel && is_by_key && status.state == "canceled" {
                 self.free_key_of(first.seq).await?;
             }
-            let dead = status.copies.iter().filter(|it| it.listed.state == "dead");
-            let sources: Vec<_> = dead.map(|it| it.listed.message.headers.get(QUEUE)).collect();
-            if !is_cancel && (1..sources.len()).any(|at| sources[..at].contains(&sources[at])) {
+            if !is_cancel && has_repeated_dead_letter(&status.copies) {
                 let text = "several queues have this dead letter; choose one, as with --queue";
                 return Err(Refused { refusal: Refusal::Ambiguous, sentence: text.into() });
             }
             let (mut is_moving, mut unmatched) = (status.state == "leaving", Vec::new());
+            let mut canceled = Vec::new();
             for copy @ FoundMessage { queue, listed, .. } in &status.copies {
                 let id = input::id(&listed.id)?;
                 let results = match (&*listed.state, shard_of_seq(id.seq)) {
@@ -251,9 +250,11 @@ impl Session {
                 let is_canceled = is_cancel && matches!(results.as_deref(), Ok([Ok(())]));
                 self.moved((if is_cancel { "remove" } else { "move" }, queue), &[id], results)
                     .await?;
-                if is_canceled {
-                    self.free_dedup_key(copy, ordinary_queue(only).is_none()).await?;
-                }
+                canceled.extend(is_canceled.then_some(copy));
+            }
+            // The copies can share a key, which must outlast the last of them.
+            for copy in canceled {
+                self.free_dedup_key(copy, ordinary_queue(only).is_none()).await?;
             }
             // A delayed exchange's copy is redundant if another shard has routed its own.
             for (queue, seq) in unmatched {
@@ -273,6 +274,13 @@ impl Session {
             }
         }
     }
+}
+
+/// Returns true if several copies are dead letters from the same queue.
+fn has_repeated_dead_letter(copies: &[FoundMessage]) -> bool {
+    let dead = copies.iter().filter(|it| it.listed.state == "dead");
+    let sources: Vec<_> = dead.map(|it| it.listed.message.headers.get(QUEUE)).collect();
+    (1..sources.len()).any(|at| sources[..at].contains(&sources[at]))
 }
 
 /// Returns the copies and the events that one shard has of a message. The time is at most that

@@ -105,8 +105,8 @@ pub(crate) struct RecentDrops {
     /// The routing key of an unroutable message.
     pub(crate) key: Option<String>,
     pub(crate) is_from_schedule: bool,
-    /// Whether the publishers got an error, whose name is `reason`.
-    pub(crate) is_rejected: bool,
+    /// The error that the publishers got, unless the messages were dropped silently.
+    pub(crate) error: Option<Refusal>,
     pub(crate) last_ms: u64,
 }
 
@@ -120,7 +120,7 @@ impl RecentDrops {
             denied_user: None,
             key: None,
             is_from_schedule: party.protocol == "schedule",
-            is_rejected: false,
+            error: None,
             last_ms,
         }
     }
@@ -134,6 +134,8 @@ impl RecentDrops {
 #[derive(Debug, Default)]
 struct Table {
     recent: Vec<RecentDrops>,
+    /// These have a list of their own, so that they cannot displace real losses.
+    rejected: Vec<RecentDrops>,
     /// The namespaces and routing keys of topics without subscribers, the latest first.
     unheard: VecDeque<(String, Vec<u8>, u64)>,
     totals: BTreeMap<Loss, u64>,
@@ -160,7 +162,7 @@ impl Table {
 
     fn add(&mut self, mut new: RecentDrops) {
         self.recent.retain(|it| new.last_ms.saturating_sub(it.last_ms) < RECENT_MS);
-        let is_same = |it: &mut RecentDrops| it.is_about(&new) && it.is_rejected == new.is_rejected;
+        let is_same = |it: &mut RecentDrops| it.is_about(&new);
         new.count += self.recent.extract_if(.., is_same).map(|it| it.count).sum::<u64>();
         self.recent.truncate(LINES_MAX - 1);
         self.recent.insert(0, new);
@@ -280,10 +282,12 @@ impl Losses {
     /// Returns the drops that have been logged in the last minutes, the latest first.
     pub(crate) fn recent(&self, now_ms: u64) -> Vec<RecentDrops> {
         let table = self.lock();
-        let all = table.recent.iter().filter(|it| now_ms.saturating_sub(it.last_ms) < RECENT_MS);
+        let is_recent = |it: &&RecentDrops| now_ms.saturating_sub(it.last_ms) < RECENT_MS;
+        let dropped = table.recent.iter().filter(is_recent);
         // A protocol that cannot report an error also counts the message as dropped.
-        let is_dropped = |it| all.clone().any(|other| !other.is_rejected && other.is_about(it));
-        all.clone().filter(|it| !it.is_rejected || !is_dropped(it)).cloned().collect()
+        let is_new = |it: &&RecentDrops| !dropped.clone().any(|other| other.is_about(it));
+        let rejected = table.rejected.iter().filter(is_recent).filter(is_new);
+        dropped.clone().chain(rejected).cloned().collect()
     }
 
     /// Writes the log lines that are due. Call it without holding a lock.
@@ -388,23 +392,44 @@ impl Reporter {
     }
 
     /// Keeps rejected messages for `explain`. They are not lost, so nothing counts or logs them.
+    #[cold]
     pub(crate) fn rejected(&self, refusal: Refusal, object: &str, count: u64, now_ms: u64) {
-        if !self.party.protocol.is_empty() {
-            let drops = RecentDrops::new(refusal.name(), &self.party, object, count, now_ms);
-            self.losses.lock().add(RecentDrops { is_rejected: true, ..drops });
+        let (party, object) =
+            (&*self.party, &object[..object.floor_char_boundary(OBJECT_BYTES_MAX)]);
+        if party.protocol.is_empty() {
+            return;
+        }
+        let all = &mut self.losses.lock().rejected;
+        all.retain(|it| now_ms.saturating_sub(it.last_ms) < RECENT_MS);
+        let is_same = |it: &&mut RecentDrops| {
+            it.error == Some(refusal) && it.object == object && it.namespace == party.namespace
+        };
+        if let Some(known) = all.iter_mut().find(is_same) {
+            (known.count, known.last_ms) = (known.count + count, now_ms);
+            return;
+        }
+        let new = RecentDrops::new(refusal.name(), party, object, count, now_ms);
+        let new = RecentDrops { error: Some(refusal), ..new };
+        if all.len() < LINES_MAX {
+            all.push(new);
+        } else if let Some(rarest) = all.iter_mut().min_by_key(|it| it.count) {
+            *rarest = new;
         }
     }
 
     /// Keeps the routing key of a topic without subscribers for `explain`.
     #[cold]
     pub(crate) fn unheard(&self, key: &[u8], now_ms: u64) {
+        if key.len() > OBJECT_BYTES_MAX {
+            return;
+        }
         let (namespace, table) = (&self.party.namespace, &mut *self.losses.lock());
         let all = &mut table.unheard;
         let known = all.iter().position(|it| it.1 == key && it.0 == *namespace);
         let reused = all.remove(known.unwrap_or(UNHEARD_MAX - 1));
         let (mut name, mut bytes, _) = reused.unwrap_or_default();
         namespace.clone_into(&mut name);
-        key[..key.len().min(OBJECT_BYTES_MAX)].clone_into(&mut bytes);
+        key.clone_into(&mut bytes);
         all.push_front((name, bytes, now_ms));
     }
 

@@ -43,9 +43,9 @@ impl Engine {
         }
     }
 
-    /// Returns the number of a queue's canceled deliveries that hold an ordering key.
-    pub fn canceled_with_keys(&self, queue: QueueId) -> u64 {
-        self.volatile.canceled.values().filter(|(id, key)| *id == queue && *key != 0).count() as u64
+    /// Returns true if a canceled delivery of a queue holds an ordering key.
+    pub fn has_canceled_key_holder(&self, queue: QueueId) -> bool {
+        self.volatile.canceled.values().any(|(id, key)| *id == queue && *key != 0)
     }
 
     fn cancel_delivery(&mut self, open: &Open, now_ms: u64, effects: &mut Effects) -> bool {

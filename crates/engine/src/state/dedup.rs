@@ -107,7 +107,8 @@ impl UsedKeys {
         if self.latest(hash)?.until_ms > 0 {
             return self.find(hash, now_ms);
         }
-        let mut all = self.parts.iter().rev().flat_map(|part| part.keys.iter().rev());
+        let parts = self.parts.iter().rev().filter(|part| part.until_ms > now_ms);
+        let mut all = parts.flat_map(|part| part.keys.iter().rev());
         Some(all.find(|it| identity(it.hash) == identity(hash) && it.until_ms > now_ms)?.seq)
     }
 

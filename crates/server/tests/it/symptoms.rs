@@ -170,7 +170,7 @@ fn a_retry_loop_through_a_delay_queue_is_reported() {
 fn rejected_messages_are_reported_until_their_queue_exists() {
     let broker = start();
     let mut client = broker.client();
-    client.line("DECLARE queue:small max_message_bytes:100").unwrap();
+    client.line("DECLARE queue:small max_message_bytes:100 max_length:1").unwrap();
     for _ in 0..10 {
         client.publish("queue:small", &[b'x'; 200]).unwrap_err();
         client.publish("queue:missing", b"job").unwrap_err();
@@ -180,6 +180,16 @@ fn rejected_messages_are_reported_until_their_queue_exists() {
     assert!(said.contains("the message is too large for queue small"), "{said}");
     broker.done("declare queue missing");
     assert!(broker.done("explain").starts_with("small: 10 messages were rejected"));
+
+    client.publish("queue:small", b"fits").unwrap();
+    for _ in 0..11 {
+        client.publish("queue:small", b"job").unwrap_err();
+        client.publish("topic:odrers", b"event").unwrap_err();
+    }
+    broker.done("purge small");
+    let said = explain_after(&broker, "20s");
+    assert!(said.contains("small: 11 messages were rejected"), "{said}");
+    assert!(said.contains("odrers: 11 messages were rejected"), "{said}");
 }
 
 #[test]

@@ -103,7 +103,7 @@ pub(crate) struct Trend {
     held_ms: u64,
     visits: Visits,
     /// When the queue lost its last binding, if no message has arrived since.
-    unbound_ms: Option<u64>,
+    unbound_since_ms: Option<u64>,
     /// The rounds with deliveries, the time of the last one, and the delayed messages at that time.
     pub(super) delivering_rounds: u32,
     delivered_ms: u64,
@@ -175,7 +175,7 @@ impl Trend {
             (self.delivered_ms, self.delayed_then) = (now_ms, queue.counts.delayed);
         }
         if before.is_bound != queue.is_bound || before.totals.published != queue.totals.published {
-            self.unbound_ms = (before.is_bound && !queue.is_bound).then_some(now_ms);
+            self.unbound_since_ms = (before.is_bound && !queue.is_bound).then_some(now_ms);
         }
         self.visits.note((before, queue), now_ms);
         if before.oldest != queue.oldest || queue.is_paused {
@@ -223,7 +223,7 @@ impl Trend {
 
     /// Returns for how long the queue has had neither a binding nor a new message.
     pub(crate) fn unbound_ms(&self) -> u64 {
-        self.unbound_ms.map_or(0, |it| self.since(it))
+        self.unbound_since_ms.map_or(0, |it| self.since(it))
     }
 
     /// Returns for how long one of several consumers has finished nothing.

@@ -7,9 +7,12 @@
 use super::ShardSession;
 use super::outcome_log::OutcomeLog;
 use super::publish::{Backpressure, DestinationId, Outgoing, PublishBuffers, Published};
+use super::route_cache::CachedRoute;
 use super::way::Share;
 use crate::delivery::fan_out::{Run, fan_out, find_lagging};
 use crate::delivery::outlet::LiveMessage;
+use crate::shard::Shard;
+use crate::stats::losses::Reporter;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::{Engine, Refusal};
 use std::sync::Arc;
@@ -86,22 +89,13 @@ impl ShardSession {
                 for published in outcomes.iter_mut().flatten().filter(|_| !is_kept) {
                     published.is_unroutable = published.queues == 0;
                 }
+                if !is_kept && known.share == Share::Whole {
+                    let count = outcomes.iter().flatten().filter(|it| it.is_unroutable).count();
+                    let to = (&self.reporter, &*self.shard);
+                    report_unheard(known, count as u64, &mut self.unheard, to);
+                }
                 if known.route.as_ref().is_ok_and(|route| route.is_undeclared) {
                     outcomes.iter_mut().for_each(refuse_unheard);
-                } else if !is_kept
-                    && (known.is_exchange() || known.route.as_ref().is_ok_and(|it| it.is_deserted))
-                    && known.share == Share::Whole
-                {
-                    let count =
-                        outcomes.iter().flatten().filter(|it| it.is_unroutable).count() as u64;
-                    if count > 0 {
-                        self.reporter.unroutable(known.name(), text.key(), count);
-                    }
-                } else if !is_kept && text.exchange() == ALL_TOPICS.as_bytes() {
-                    if self.unheard.is_multiple_of(UNHEARD_STRIDE) {
-                        self.reporter.unheard(text.key(), self.shard.clock.now_ms());
-                    }
-                    self.unheard = self.unheard.wrapping_add(1);
                 }
                 continue;
             }
@@ -127,6 +121,26 @@ impl ShardSession {
         }
         drop(each);
         buffers.routes = routes;
+    }
+}
+
+/// Reports the messages of a run that have reached nobody. `runs` counts those to MQTT topics.
+fn report_unheard(
+    known: &CachedRoute,
+    count: u64,
+    runs: &mut u32,
+    (reporter, shard): (&Reporter, &Shard),
+) {
+    let (Ok(route), 1..) = (&known.route, count) else { return };
+    if route.is_undeclared {
+        reporter.rejected(Refusal::NoSuchTopic, known.object(), count, shard.clock.now_ms());
+    } else if known.is_exchange() || route.is_deserted {
+        reporter.unroutable(known.name(), known.text.key(), count);
+    } else if known.text.exchange() == ALL_TOPICS.as_bytes() {
+        if runs.is_multiple_of(UNHEARD_STRIDE) {
+            reporter.unheard(known.text.key(), shard.clock.now_ms());
+        }
+        *runs = runs.wrapping_add(1);
     }
 }
 

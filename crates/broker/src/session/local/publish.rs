@@ -166,7 +166,7 @@ impl ShardSession {
         let admitted = buffers.outcomes.iter().filter(|outcome| outcome.is_ok()).count();
         if admitted < buffers.outcomes.len() {
             self.report_denials(batch, &buffers.outcomes);
-            self.report_mistakes(batch, &buffers.outcomes);
+            self.report_rejections(batch, &buffers.outcomes);
             buffers
                 .outcomes
                 .iter()

@@ -8,8 +8,9 @@ use crate::error::Refused;
 use crate::message::destination::bound_queue_problem;
 use courant_engine::{Denial, Refusal};
 
-/// The errors for published messages that no queue's diagnosis shows.
-const MISTAKES: [Refusal; 8] = [
+/// The errors for published messages that `explain` counts. Alarms and denials have other reports.
+const REPORTED_ERRORS: [Refusal; 9] = [
+    Refusal::QueueFull,
     Refusal::NoSuchQueue,
     Refusal::NoSuchTopic,
     Refusal::NoSuchExchange,
@@ -106,16 +107,16 @@ impl ShardSession {
         }
     }
 
-    /// Keeps the messages of a batch for `explain`, if they cannot succeed without a change.
+    /// Keeps the rejected messages of a batch for `explain`.
     #[cold]
-    pub(crate) fn report_mistakes(
+    pub(crate) fn report_rejections(
         &self,
         batch: &[Outgoing<'_>],
         outcomes: &[Result<Published, Refusal>],
     ) {
         let all =
             batch.iter().zip(outcomes).filter_map(|(it, result)| Some((it.to, result.err()?)));
-        let all: Vec<_> = all.filter(|(_, refusal)| MISTAKES.contains(refusal)).collect();
+        let all: Vec<_> = all.filter(|(_, refusal)| REPORTED_ERRORS.contains(refusal)).collect();
         for run in all.chunk_by(PartialEq::eq) {
             let (to, refusal) = run[0];
             let object = self.known.get(to.0 as usize).map_or("", |route| route.object());
