@@ -1,6 +1,6 @@
 //! Describes the troubles that the diagnosis finds, each with a safe next step.
 
-use crate::admin::convert::object::message_id;
+use crate::admin::convert::object::{message_id, session_id};
 use crate::admin::explain::{Finding, LOOKED_AT_MAX, duration, held_up, plural, quoted};
 use crate::admin::list::{Collection, Item, ListRequest};
 use crate::admin::overview::{STUCK_MAX, SortBy, Stuck};
@@ -10,6 +10,7 @@ use crate::jobs::sample::trend::Outcomes;
 use crate::jobs::sample::{Rates, Row};
 use crate::memory::parts;
 use crate::message::dead_letter::LastDeath;
+use crate::schedule::{Calendar, ScheduleReport};
 use crate::session::Session;
 use crate::session::local::ShardSession;
 use courant_engine::{
@@ -51,7 +52,7 @@ impl Session {
         Ok(all)
     }
 
-    /// Describes the blocked schedules that this session may inspect.
+    /// Describes the blocked and forgotten schedules that this session may inspect.
     async fn explain_schedules(&mut self) -> Vec<Finding> {
         let (mut all, mut after) = (Vec::new(), None::<String>);
         loop {
@@ -66,13 +67,12 @@ impl Session {
             };
             for entry in page.entries {
                 let Item::Schedule(it) = entry.item else { continue };
-                let Some(problem) = it.problem.as_ref().filter(|_| !it.paused) else { continue };
+                let Some(finding) = self.local().explain_schedule(&it) else { continue };
                 if all.len() == STUCK_MAX {
                     all.push(Finding::new("More schedules are blocked.", ""));
                     return all;
                 }
-                let sentence = format!("The schedule {:?} is blocked: {problem}.", it.name);
-                all.push(Finding::new(sentence, ""));
+                all.push(finding);
             }
             after = page.next;
             if after.is_none() {
@@ -88,6 +88,26 @@ impl ShardSession {
         let sample = self.jobs.samples.last();
         let queue = self.shard.lock().engine.sample_queue(self.id, name)?;
         Ok(sample.continued(queue, self.now_ms()))
+    }
+
+    /// Returns a finding if a schedule is blocked, or has skipped several runs in a long pause.
+    fn explain_schedule(&self, it: &ScheduleReport) -> Option<Finding> {
+        const PAUSE_MS_MIN: u64 = 3_600_000;
+        if !it.paused {
+            let sentence =
+                format!("The schedule {:?} is blocked: {}.", it.name, it.problem.as_ref()?);
+            return Some(Finding::new(sentence, ""));
+        }
+        let (ran_ms, now_ms) = (it.ran_ms?, self.now().wall().0);
+        let third_ms = *Calendar::new(&it.cron, &it.zone).ok()?.upcoming(ran_ms, 3).get(2)?;
+        (now_ms >= third_ms.max(ran_ms + PAUSE_MS_MIN)).then(|| {
+            let sentence = format!(
+                "The schedule {:?} is paused, and has not run for {}. Resume or remove it.",
+                it.name,
+                duration(now_ms - ran_ms)
+            );
+            Finding::new(sentence, "")
+        })
     }
 
     /// Describes the troubles of a queue of this shard, the main one first.
@@ -295,12 +315,15 @@ impl ShardSession {
     fn hung_consumer(&self, row: &Row) -> String {
         let state = self.shard.lock();
         let outbox = row.queue.holder.and_then(|it| state.outbox_of(it.session));
+        let connection = row.queue.holder.map(|it| state.engine.connection_of(it.session));
+        let connection = connection.map(|it| session_id(self.connection_id(&state, it)));
         let client = outbox.map(|it| it.client().id.to_string()).filter(|it| !it.is_empty());
         format!(
             "One consumer{} holds messages, but has acknowledged none for {}, while the others \
-             keep working. Restart it if it hangs.",
+             keep working. Restart it if it hangs.{}",
             client.map_or_default(|it| format!(", client {it:?},")),
-            duration(row.trend.held_ms())
+            duration(row.trend.held_ms()),
+            connection.map_or_default(|it| format!(" Its connection is {it}."))
         )
     }
 

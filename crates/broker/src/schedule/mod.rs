@@ -22,7 +22,7 @@ use crate::session::local::publish::Outgoing;
 use crate::shard::Shard;
 use crate::shard::state::State;
 use crate::stats::audit::Audit;
-use calendar::Calendar;
+pub(crate) use calendar::Calendar;
 use courant_engine::{Name, NamespaceId, Properties, Refusal, Schedule};
 use courant_storage::{Purpose, Ticket, Urgency};
 use merge::merge;

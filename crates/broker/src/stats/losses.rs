@@ -108,6 +108,8 @@ pub(crate) struct RecentDrops {
     /// The error that the publishers got, unless the messages were dropped silently.
     pub(crate) error: Option<Refusal>,
     pub(crate) last_ms: u64,
+    /// When it is forgotten.
+    until_ms: u64,
 }
 
 impl RecentDrops {
@@ -122,6 +124,7 @@ impl RecentDrops {
             is_from_schedule: party.protocol == "schedule",
             error: None,
             last_ms,
+            until_ms: last_ms + RECENT_MS,
         }
     }
 
@@ -160,8 +163,21 @@ impl Table {
         });
     }
 
+    /// Keeps the expiry of a queue for as long as its publishers miss it.
+    fn keep_expiry(&mut self, namespace: &str, queue: &str, now_ms: u64) {
+        let mut expired = self.recent.iter_mut().filter(|it| it.reason == EXPIRED_QUEUE);
+        if let Some(it) = expired.find(|it| it.object == queue && it.namespace == namespace)
+            && now_ms < it.until_ms
+        {
+            it.until_ms = now_ms + RECENT_MS;
+        }
+    }
+
     fn add(&mut self, mut new: RecentDrops) {
-        self.recent.retain(|it| new.last_ms.saturating_sub(it.last_ms) < RECENT_MS);
+        self.recent.retain(|it| new.last_ms < it.until_ms);
+        if new.reason == Refusal::NoSuchQueue.name() {
+            self.keep_expiry(&new.namespace, &new.object, new.last_ms);
+        }
         let is_same = |it: &mut RecentDrops| it.is_about(&new);
         new.count += self.recent.extract_if(.., is_same).map(|it| it.count).sum::<u64>();
         self.recent.truncate(LINES_MAX - 1);
@@ -282,7 +298,7 @@ impl Losses {
     /// Returns the drops that have been logged in the last minutes, the latest first.
     pub(crate) fn recent(&self, now_ms: u64) -> Vec<RecentDrops> {
         let table = self.lock();
-        let is_recent = |it: &&RecentDrops| now_ms.saturating_sub(it.last_ms) < RECENT_MS;
+        let is_recent = |it: &&RecentDrops| now_ms < it.until_ms;
         let dropped = table.recent.iter().filter(is_recent);
         // A protocol that cannot report an error also counts the message as dropped.
         let is_new = |it: &&RecentDrops| !dropped.clone().any(|other| other.is_about(it));
@@ -399,13 +415,18 @@ impl Reporter {
         if party.protocol.is_empty() {
             return;
         }
-        let all = &mut self.losses.lock().rejected;
-        all.retain(|it| now_ms.saturating_sub(it.last_ms) < RECENT_MS);
+        let table = &mut *self.losses.lock();
+        if refusal == Refusal::NoSuchQueue {
+            table.keep_expiry(&party.namespace, object, now_ms);
+        }
+        let all = &mut table.rejected;
+        all.retain(|it| now_ms < it.until_ms);
         let is_same = |it: &&mut RecentDrops| {
             it.error == Some(refusal) && it.object == object && it.namespace == party.namespace
         };
         if let Some(known) = all.iter_mut().find(is_same) {
-            (known.count, known.last_ms) = (known.count + count, now_ms);
+            known.count += count;
+            (known.last_ms, known.until_ms) = (now_ms, now_ms + RECENT_MS);
             return;
         }
         let new = RecentDrops::new(refusal.name(), party, object, count, now_ms);

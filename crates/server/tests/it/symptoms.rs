@@ -143,6 +143,11 @@ fn a_queue_that_has_expired_with_its_messages_is_reported() {
     let said = explain_after(&broker, "6m");
     assert!(said.starts_with("exports: 40 messages were dropped"), "{said}");
     assert!(said.contains("expires setting"), "{said}");
+    for _ in 0..3 {
+        broker.client().publish("queue:exports", b"job").unwrap_err();
+        assert!(explain_after(&broker, "6m").contains("expires setting"));
+    }
+    assert!(explain_after(&broker, "6m").starts_with("No problems"));
 }
 
 #[test]
@@ -265,4 +270,17 @@ fn a_topic_is_reported_for_an_hour_after_its_reliable_subscriber_has_left() {
         let said = broker.done("explain");
         assert_eq!(said.contains(r#"the filter "sensors/#" ended"#), is_reported, "{said}");
     }
+}
+
+#[test]
+fn a_schedule_is_reported_after_a_long_pause() {
+    let broker = start();
+    broker.done("declare queue bills --message-ttl 1s");
+    let cron = "--cron=*/10 * * * *";
+    broker.done(&["schedule", "set", "billing", cron, "--to", "bills", "--body", "x"]);
+    explain_after(&broker, "10m");
+    broker.done("schedule pause billing");
+    assert!(explain_after(&broker, "40m").starts_with("No problems"));
+    let said = explain_after(&broker, "3h");
+    assert!(said.starts_with(r#"The schedule "billing" is paused, and has not run"#), "{said}");
 }
