@@ -23,6 +23,8 @@ const PERIOD_MS: u64 = 10_000;
 const LINES_MAX: usize = 100;
 /// How long `explain` reports drops after the last one.
 const RECENT_MS: u64 = 600_000;
+/// The same for a queue that has expired, which goes on missing messages without a trace.
+const EXPIRED_MS: u64 = 3_600_000;
 /// The most topics without subscribers that are kept for `explain`.
 const UNHEARD_MAX: usize = 32;
 /// The most labels that are accepted from other nodes.
@@ -108,8 +110,6 @@ pub(crate) struct RecentDrops {
     /// The error that the publishers got, unless the messages were dropped silently.
     pub(crate) error: Option<Refusal>,
     pub(crate) last_ms: u64,
-    /// When it is forgotten.
-    until_ms: u64,
 }
 
 impl RecentDrops {
@@ -124,8 +124,12 @@ impl RecentDrops {
             is_from_schedule: party.protocol == "schedule",
             error: None,
             last_ms,
-            until_ms: last_ms + RECENT_MS,
         }
+    }
+
+    fn is_recent(&self, now_ms: u64) -> bool {
+        let ms_max = if self.reason == EXPIRED_QUEUE { EXPIRED_MS } else { RECENT_MS };
+        now_ms.saturating_sub(self.last_ms) < ms_max
     }
 
     fn is_about(&self, other: &Self) -> bool {
@@ -163,21 +167,8 @@ impl Table {
         });
     }
 
-    /// Keeps the expiry of a queue for as long as its publishers miss it.
-    fn keep_expiry(&mut self, namespace: &str, queue: &str, now_ms: u64) {
-        let mut expired = self.recent.iter_mut().filter(|it| it.reason == EXPIRED_QUEUE);
-        if let Some(it) = expired.find(|it| it.object == queue && it.namespace == namespace)
-            && now_ms < it.until_ms
-        {
-            it.until_ms = now_ms + RECENT_MS;
-        }
-    }
-
     fn add(&mut self, mut new: RecentDrops) {
-        self.recent.retain(|it| new.last_ms < it.until_ms);
-        if new.reason == Refusal::NoSuchQueue.name() {
-            self.keep_expiry(&new.namespace, &new.object, new.last_ms);
-        }
+        self.recent.retain(|it| it.is_recent(new.last_ms));
         let is_same = |it: &mut RecentDrops| it.is_about(&new);
         new.count += self.recent.extract_if(.., is_same).map(|it| it.count).sum::<u64>();
         self.recent.truncate(LINES_MAX - 1);
@@ -298,7 +289,7 @@ impl Losses {
     /// Returns the drops that have been logged in the last minutes, the latest first.
     pub(crate) fn recent(&self, now_ms: u64) -> Vec<RecentDrops> {
         let table = self.lock();
-        let is_recent = |it: &&RecentDrops| now_ms < it.until_ms;
+        let is_recent = |it: &&RecentDrops| it.is_recent(now_ms);
         let dropped = table.recent.iter().filter(is_recent);
         // A protocol that cannot report an error also counts the message as dropped.
         let is_new = |it: &&RecentDrops| !dropped.clone().any(|other| other.is_about(it));
@@ -415,18 +406,13 @@ impl Reporter {
         if party.protocol.is_empty() {
             return;
         }
-        let table = &mut *self.losses.lock();
-        if refusal == Refusal::NoSuchQueue {
-            table.keep_expiry(&party.namespace, object, now_ms);
-        }
-        let all = &mut table.rejected;
-        all.retain(|it| now_ms < it.until_ms);
+        let all = &mut self.losses.lock().rejected;
+        all.retain(|it| it.is_recent(now_ms));
         let is_same = |it: &&mut RecentDrops| {
             it.error == Some(refusal) && it.object == object && it.namespace == party.namespace
         };
         if let Some(known) = all.iter_mut().find(is_same) {
-            known.count += count;
-            (known.last_ms, known.until_ms) = (now_ms, now_ms + RECENT_MS);
+            (known.count, known.last_ms) = (known.count + count, now_ms);
             return;
         }
         let new = RecentDrops::new(refusal.name(), party, object, count, now_ms);

@@ -67,7 +67,7 @@ pub struct SampledQueue {
     pub holder: Option<Holder>,
 }
 
-/// A consumer with unacked messages. It compares equal while that finishes none.
+/// A consumer with unacked messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Holder {
     /// Its session.
@@ -78,6 +78,13 @@ pub struct Holder {
     finished: u64,
     /// Whether it has filled a prefetch limit of several messages.
     pub is_full: bool,
+}
+
+impl Holder {
+    /// Returns a value that stays the same while the consumer finishes no delivery.
+    pub fn progress(self) -> (SessionId, u64, u64) {
+        (self.session, self.seq, self.finished)
+    }
 }
 
 impl SampledQueue {

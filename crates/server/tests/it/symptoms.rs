@@ -143,11 +143,8 @@ fn a_queue_that_has_expired_with_its_messages_is_reported() {
     let said = explain_after(&broker, "6m");
     assert!(said.starts_with("exports: 40 messages were dropped"), "{said}");
     assert!(said.contains("expires setting"), "{said}");
-    for _ in 0..3 {
-        broker.client().publish("queue:exports", b"job").unwrap_err();
-        assert!(explain_after(&broker, "6m").contains("expires setting"));
-    }
-    assert!(explain_after(&broker, "6m").starts_with("No problems"));
+    assert!(explain_after(&broker, "50m").contains("expires setting"));
+    assert!(explain_after(&broker, "11m").starts_with("No problems"));
 }
 
 #[test]

@@ -167,7 +167,8 @@ impl Trend {
         if before.counts.leased == 0 || ended(before) != ended(queue) {
             self.finished_ms = now_ms;
         }
-        if queue.holder.is_none() || before.holder != queue.holder {
+        let progress = |it: &SampledQueue| Some(it.holder?.progress());
+        if queue.holder.is_none() || progress(before) != progress(queue) {
             self.held_ms = now_ms;
         }
         if before.totals.delivered != queue.totals.delivered {
