@@ -388,7 +388,7 @@ impl Engine {
         }
         for exchange in loose {
             if queue.policies.durable && !queue.policies.auto_delete {
-                self.volatile.deserted.insert(exchange);
+                self.desert(exchange);
             }
             self.lost_binding(exchange);
         }
@@ -474,7 +474,7 @@ impl Engine {
             Record::Bound { exchange, queue, key } | Record::Unbound { exchange, queue, key } => {
                 let is_durable = self.queues.get(queue).is_some_and(|it| it.policies.durable);
                 if is_durable && matches!(record, Record::Unbound { .. }) {
-                    self.volatile.deserted.insert(exchange);
+                    self.desert(exchange);
                 }
                 self.follow_binding(exchange, Target::Queue(queue), key);
             }

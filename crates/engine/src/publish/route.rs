@@ -464,6 +464,13 @@ impl Engine {
         }
     }
 
+    /// Notes that an exchange has lost a durable queue, which its routes show.
+    pub(crate) fn desert(&mut self, exchange: ExchangeId) {
+        if self.volatile.deserted.insert(exchange) {
+            self.volatile.routes.raise_exchange(exchange);
+        }
+    }
+
     /// Routes to a queue, and to what its name may mean, have to be found again.
     pub(crate) fn queue_changed(&mut self, id: QueueId) {
         if let Some(queue) = self.queues.get(id) {
