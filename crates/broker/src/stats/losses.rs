@@ -23,7 +23,7 @@ const PERIOD_MS: u64 = 10_000;
 const LINES_MAX: usize = 100;
 /// How long `explain` reports drops after the last one.
 const RECENT_MS: u64 = 600_000;
-/// The same for a queue that has expired, which goes on missing messages without a trace.
+/// How long it reports an expired queue. Messages that the queue misses later are not counted.
 const EXPIRED_MS: u64 = 3_600_000;
 /// The most topics without subscribers that are kept for `explain`.
 const UNHEARD_MAX: usize = 32;

@@ -24,7 +24,7 @@ const JOBS: usize = 20;
 const CPU_MS_MAX: f64 = 10.0;
 const RESIDENT_BYTES_MAX: u64 = 150 << 20;
 
-/// What to do.
+/// The options of the benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
 pub struct Plan {
     /// Messages beside the jobs
